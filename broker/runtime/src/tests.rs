@@ -42,6 +42,7 @@ fn two_shards() -> (SimRunner, Vec<Rc<Shard>>) {
     let options = EngineOptions {
         dirs: vec!["/data".into()],
         shards: 2,
+        journals: 1,
         journal_bytes_max: 64 << 20,
         write_behind_bytes: None,
         direct_bytes_min: thalweg_engine_core::bounds::DIRECT_BYTES_MIN,
@@ -57,7 +58,7 @@ fn two_shards() -> (SimRunner, Vec<Rc<Shard>>) {
     let recovery = RecoveryOptions {
         dirs: options.dirs.clone(),
         failed_dirs: Vec::new(),
-        shards: 2,
+        journals: 1,
         options: Arc::default(),
         memory_bytes_max: options.cache_bytes,
     };

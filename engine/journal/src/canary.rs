@@ -8,6 +8,10 @@ thalweg_engine_io::canaries! {
         SharedJournalReused,
         /// A read treats zeros as the end of a closed segment, and does not skip damage.
         ZeroedBlockEndsSegment,
+        /// A checkpoint starts its replay at the first commit that the committer needs, whatever other shards need.
+        CheckpointIgnoresOtherShards,
+        /// The cached journal frees what the committer has released, whatever other shards need.
+        ReleaseIgnoresOtherShards,
         /// A held file is replaced by a later one of the same name.
         HeldFileReplaced,
     }

@@ -173,6 +173,7 @@ impl Options {
         EngineOptions {
             dirs: vec![dir.to_owned()],
             shards: self.shards,
+            journals: self.shards,
             journal_bytes_max: self.journal_bytes,
             write_behind_bytes: None,
             direct_bytes_min: DIRECT_BYTES_MIN,

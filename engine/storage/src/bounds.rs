@@ -103,3 +103,9 @@ pub const CLEAN_DISK_SPACE_RETRY: Duration = Duration::from_millis(100);
 pub const RELOCATION_LAG_BYTES: u64 = 512 << 10;
 const _: () = assert!(CLEAN_WINDOW_BYTES.is_multiple_of(PAGE_BYTES));
 const _: () = assert!(CLEAN_SLICE_BYTES <= CLEAN_WINDOW_BYTES);
+
+/// How long the committer keeps a shard's part of a checkpoint waiting for the parts of other shards that are still syncing their logs.
+pub const CHECKPOINT_GATHERING_MAX: Duration = Duration::from_millis(50);
+
+/// How often a move looks whether the target's journal still needs the entries of an earlier stay of its log.
+pub const OLD_ENTRIES_POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -2,9 +2,12 @@
 
 thalweg_engine_core::canaries! {
     pub enum Canary {
-        AgeFromFileTime, AnchorNotCompared, BrokenLinkIgnored, DerivedFilesNotRebuilt, EmptySegmentHidesGap,
+        AgeFromFileTime, AnchorNotCompared, BrokenLinkIgnored, CheckpointIgnoresOtherShards,
+        DerivedFilesNotRebuilt, EmptySegmentHidesGap,
         EvictedPagesTrusted, EvictedRangeNotValidated, HeldFileEndsLog, HeldFileReplaced, HeldRecordsHidden,
-        LinksNotFollowed, MissingDirectoryForgotten, MissingJournalIgnored, RemovalNotRecorded,
+        LinksNotFollowed, MissingDirectoryForgotten, MissingJournalIgnored, MovedLogForgotten,
+        MovesRestarted, OldEntriesKeptByMove,
+        ReleaseIgnoresOtherShards, RemovalNotRecorded,
         RestoredSegmentsDeleted, SegmentsNotCompared, SentPagesTruncated, SharedFileRecreated,
         SharedFileTruncated, SharedJournalReused, SharedSegmentOverwritten, StaleCheckpointTrusted,
         TornBatchCountsAsCopy, ZeroedBlockEndsSegment,

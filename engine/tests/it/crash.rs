@@ -55,6 +55,7 @@ struct CrashRun {
     cache_bytes: u64,
     /// Whether a power loss has occurred since the last check.
     power_lost: bool,
+    shares_one_journal: bool,
     /// Whether each crash also flips a bit in a checkpoint.
     corrupts_checkpoint: bool,
     /// Whether recovery has reported a refused partition because of a flipped bit.
@@ -70,6 +71,7 @@ impl CrashRun {
         let world = SimWorld::new(options);
         let oracle = Rc::new(RefCell::new(Oracle::default()));
         CrashRun {
+            shares_one_journal: !world.seed().is_multiple_of(4),
             world,
             oracle,
             prng,
@@ -87,7 +89,16 @@ impl CrashRun {
     fn options(&self, shards: u16) -> EngineOptions {
         let dirs = (0..self.dirs).map(|number| format!("/data{number}").into()).collect();
         let CrashRun { direct_bytes_min, shared_syncs, cache_bytes, .. } = *self;
-        EngineOptions { dirs, direct_bytes_min, shared_syncs, cache_bytes, ..engine_options(shards) }
+        // Most runs have one journal. In the others, 16 shards share four, and fewer shards have one each.
+        let journals = if self.shares_one_journal { 1 } else { shards.min(4) };
+        EngineOptions {
+            dirs,
+            journals,
+            direct_bytes_min,
+            shared_syncs,
+            cache_bytes,
+            ..engine_options(shards)
+        }
     }
 
     fn end(&mut self) {
@@ -179,7 +190,7 @@ fn live_and_crash(seed: u64, sim: SimOptions) {
 }
 
 fn crash_and_continue(seed: u64, life: &mut CrashRun, mix: Mix) {
-    let mut shards = life.prng.pick(&[1, 1, 2, 4]);
+    let mut shards = life.prng.pick(&[1, 1, 3, 16]);
     for _ in 0..life.prng.between(1, 3) {
         let server = life.start(shards);
         if life.reported {

@@ -54,8 +54,9 @@ fn a_directory_that_fails_at_runtime_affects_only_its_own_partitions() {
     let world = SimWorld::new(SimOptions::new(11));
     let (server, one, two) = filled(&world, &two_dirs(2));
     world.inject(Fault::error(Errno::EIO).path("/two/"));
+    assert!(matches!(append(&server, two[0], numbered(6, 100)), Err(AppendError::Io(_))));
+    // Both shards use the journal that has failed.
     for id in &two {
-        assert!(matches!(append(&server, *id, numbered(6, 100)), Err(AppendError::Io(_))));
         assert!(matches!(append(&server, *id, numbered(6, 100)), Err(AppendError::Fenced { .. })));
     }
     // Long enough for checkpoints, which fail in the broken directory and must succeed in the healthy one.

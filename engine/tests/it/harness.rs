@@ -36,6 +36,7 @@ pub fn engine_options(shards: u16) -> EngineOptions {
     EngineOptions {
         dirs: vec![PathBuf::from("/data")],
         shards,
+        journals: 1,
         journal_bytes_max: 16 << 20,
         // A cached journal that wraps around within a short run.
         write_behind_bytes: Some(1 << 20),
@@ -106,7 +107,7 @@ impl Server {
         let recovery = RecoveryOptions {
             dirs: options.dirs.clone(),
             failed_dirs: Vec::new(),
-            shards: options.shards,
+            journals: options.journals,
             options: Arc::new(options.default_log_options.clone()),
             memory_bytes_max,
         };

@@ -60,6 +60,7 @@ mod seeds;
 mod send_file;
 mod shard_panic;
 mod shards;
+mod shared_journal;
 mod shortage;
 mod shutdown;
 mod spill;

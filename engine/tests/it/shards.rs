@@ -1,4 +1,4 @@
-//! How much disk space each of many shards uses, and what the shards share.
+//! How much disk space each of many shards uses if each has its own journal, and what they share nevertheless.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -19,7 +19,10 @@ use crate::harness::{Server, engine_options, small_options};
 const SHARDS: u16 = 8;
 
 fn start(world: &SimWorld) -> Server {
-    let server = Server::start(world, &EngineOptions { cache_bytes: 16 << 20, ..engine_options(SHARDS) });
+    let server = Server::start(
+        world,
+        &EngineOptions { cache_bytes: 16 << 20, journals: SHARDS, ..engine_options(SHARDS) },
+    );
     pass_a_second(&server);
     server
 }

@@ -105,7 +105,7 @@ impl Rig {
             let recovery = RecoveryOptions {
                 dirs: options.dirs.clone(),
                 failed_dirs: Vec::new(),
-                shards: 1,
+                journals: 1,
                 options: Arc::new(options.default_log_options.clone()),
                 memory_bytes_max: options.cache_bytes,
             };

@@ -92,7 +92,7 @@ pub(crate) async fn open_shard(io: &Io, broker: &BrokerInstance) -> ShardContext
     let (dirs, defaults) = (options.dirs.clone(), Arc::new(options.default_log_options.clone()));
     let memory_bytes_max = options.cache_bytes;
     let recovery =
-        RecoveryOptions { dirs, failed_dirs: Vec::new(), shards: 1, options: defaults, memory_bytes_max };
+        RecoveryOptions { dirs, failed_dirs: Vec::new(), journals: 1, options: defaults, memory_bytes_max };
     let seed = seeds(&options, &recover_with(io, &recovery, broker.handover()).await.unwrap()).remove(0);
     ShardContext {
         id: ShardId(0),

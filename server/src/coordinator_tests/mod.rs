@@ -104,6 +104,7 @@ impl Rig {
         let options = EngineOptions {
             dirs: vec![Path::new("/data").to_owned()],
             shards: 1,
+            journals: 1,
             journal_bytes_max: config.journal_bytes,
             write_behind_bytes: config.write_behind_bytes,
             direct_bytes_min: DIRECT_BYTES_MIN,
@@ -120,7 +121,7 @@ impl Rig {
         let recovery = RecoveryOptions {
             dirs: options.dirs.clone(),
             failed_dirs: Vec::new(),
-            shards: 1,
+            journals: 1,
             options: Arc::new(options.default_log_options.clone()),
             memory_bytes_max: options.cache_bytes,
         };

@@ -51,7 +51,7 @@ pub fn run(data: &[u8]) {
     let options = RecoveryOptions {
         dirs: vec![PathBuf::from("/data")],
         failed_dirs: Vec::new(),
-        shards: 1,
+        journals: 1,
         options: Arc::new(LogOptions::default()),
         memory_bytes_max: 1 << 20,
     };

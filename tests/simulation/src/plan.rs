@@ -225,7 +225,7 @@ impl Plan {
             seed,
             control_plane,
             brokers: prng.pick(&[3, 3, 3, 4, 5]),
-            shards: prng.pick(&[1, 1, 2]),
+            shards: prng.pick(&[1, 1, [2, 3, 3, 16][(seed % 4) as usize]]),
             log_dirs: prng.pick(&[1, 1, 1, 2]),
             is_durable,
             loses_records,

@@ -78,6 +78,8 @@ pub struct BrokerConfig {
     pub shards: u16,
     /// `journal.bytes`: the size limit of one journal. A shard has up to two in each directory.
     pub journal_bytes: u64,
+    /// `num.journals`, which divides `shards`. None leaves the choice to the broker.
+    pub journals: Option<u16>,
     /// `write.behind.bytes`: how much data of `durability=os` and `memory` topics may await kernel writeback.
     /// None (-1) means a fraction of the memory.
     pub write_behind_bytes: Option<u64>,

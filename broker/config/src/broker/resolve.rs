@@ -110,6 +110,7 @@ fn broker_config(
         cordoned_log_dirs: cordon::resolve(&reader, &log_dirs)?,
         log_dirs,
         shards,
+        journals: journals(&reader, shards)?,
         journal_bytes: reader.unsigned("journal.bytes")?,
         write_behind_bytes: u64::try_from(reader.number("write.behind.bytes")?).ok(),
         coordinator_memory_bytes: usize::try_from(reader.number("coordinator.memory.bytes")?).ok(),
@@ -295,6 +296,19 @@ fn shards(reader: &Reader<'_>, cores: usize) -> Result<u16, ConfigError> {
     Ok(cores.min(bound))
 }
 
+fn journals(reader: &Reader<'_>, shards: u16) -> Result<Option<u16>, ConfigError> {
+    let journals =
+        reader.optional_number("num.journals")?.map(|number| u16::try_from(number).unwrap_or(u16::MAX));
+    match journals {
+        Some(journals) if !shards.is_multiple_of(journals) => refuse(
+            "num.journals",
+            journals,
+            format!("It must divide the number of shards, which is {shards}. Change it, or set num.shards."),
+        ),
+        _ => Ok(journals),
+    }
+}
+
 fn replication_factor_default(reader: &Reader<'_>) -> Result<Option<i16>, ConfigError> {
     const KEY: &str = "default.replication.factor";
     let factor = i16::try_from(reader.number(KEY)?.max(0)).unwrap_or(i16::MAX);
@@ -477,6 +491,7 @@ mod tests {
     fn an_error_names_the_key_the_value_and_the_allowed_values() {
         type Settings = &'static [(&'static str, &'static str)];
         let cases: &[(Settings, &[&str])] = &[
+            (&[("num.journals", "2"), ("num.shards", "3")], &["num.journals", "2", "divide", "3"]),
             (&[("num.partitions", "0")], &["num.partitions", "0", "at least 1"]),
             (&[("num.partitions", "many")], &["num.partitions", "many", "INT"]),
             (&[("broker.id", "2000")], &["broker.id", "2000", "reserved.broker.max.id"]),

@@ -252,6 +252,7 @@ mod tests {
         let engine = EngineOptions {
             dirs: vec!["/data".into()],
             shards: 1,
+            journals: 1,
             journal_bytes_max: 64 << 20,
             write_behind_bytes: None,
             direct_bytes_min: thalweg_engine_core::bounds::DIRECT_BYTES_MIN,
@@ -266,7 +267,7 @@ mod tests {
         };
         let (dirs, failed_dirs, memory_bytes_max) = (engine.dirs.clone(), Vec::new(), engine.cache_bytes);
         let recovery =
-            RecoveryOptions { dirs, failed_dirs, shards: 1, options: Arc::default(), memory_bytes_max };
+            RecoveryOptions { dirs, failed_dirs, journals: 1, options: Arc::default(), memory_bytes_max };
         let runner = SimRunner::new(&world, 1);
         let io = runner.io(0).clone();
         let run = async move {

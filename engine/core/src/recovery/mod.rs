@@ -74,13 +74,14 @@ use thalweg_engine_journal::handover::Handover;
 use thalweg_engine_log::volume::VolumeSeed;
 use topic_ids::TopicIds;
 
-/// What to recover, and for how many shards.
+/// What to recover, and for how many journals.
 #[derive(Clone, Debug)]
 pub struct RecoveryOptions {
     pub dirs: Vec<PathBuf>,
     /// The log directories that are known to have failed, and why.
     pub failed_dirs: Vec<(PathBuf, String)>,
-    pub shards: u16,
+    /// The number of commit streams that each directory gets. The files call them shards.
+    pub journals: u16,
     pub options: Arc<LogOptions>,
     /// The memory limit for replayed data that is not flushed yet, in bytes.
     pub memory_bytes_max: u64,
@@ -138,6 +139,8 @@ impl RecoveryReport {
 #[derive(Clone, Debug)]
 pub struct Recovered {
     pub volumes: Vec<VolumeSeed>,
+    /// See [`RecoveryOptions::journals`].
+    pub journals: u16,
     pub logs: Vec<LogSeed>,
     /// The moves to another log directory that the last shutdown or crash interrupted. They start again.
     pub relocations: Vec<(PartitionId, PathBuf)>,
@@ -207,7 +210,8 @@ pub async fn recover_as(
     let mut directories = Vec::new();
     for path in dirs {
         let survey = async {
-            Surveyed::of(Directory::read(io, path, options.shards, handover, &links).await?, &topic_ids).await
+            Surveyed::of(Directory::read(io, path, options.journals, handover, &links).await?, &topic_ids)
+                .await
         };
         directories.extend(survey.await.inspect_err(|error| report.leave_out(path, &explained(io, error))));
     }
@@ -230,6 +234,7 @@ pub async fn recover_as(
     let leader_epoch = if report.clean && !is_tiered { known.max(0) } else { known + 1 };
     let mut recovered = Recovered {
         volumes: Vec::new(),
+        journals: options.journals,
         logs: Vec::new(),
         relocations: settled.intents,
         removed: directories.iter().flat_map(|directory| directory.renamed.removed.iter().cloned()).collect(),
@@ -238,7 +243,7 @@ pub async fn recover_as(
     };
     for directory in directories {
         let dir = directory.dir.path.clone();
-        let (volume, logs) = match directory.seal(leader_epoch, options.shards).await {
+        let (volume, logs) = match directory.seal(leader_epoch, options.journals).await {
             Ok(sealed) => sealed,
             Err(error) => {
                 recovered.report.leave_out(&dir, &explained(io, &error));

@@ -26,7 +26,7 @@ use thalweg_engine_io::io::{
 };
 use thalweg_engine_io::reactor::{Io, Mesh, MeshEnd, spawn_shard};
 use thalweg_engine_journal::handover::Handover;
-use thalweg_engine_journal::journal::FirstFile;
+use thalweg_engine_journal::journal::{FirstFile, Seat};
 use thalweg_engine_log::volume::SharedSyncs;
 use thalweg_engine_storage::clean::CleanerOptions;
 pub use thalweg_engine_storage::storage::{CleanStop, write_clean_stop};
@@ -40,7 +40,9 @@ use crate::recovery::{Recovered, RecoveryMode, RecoveryOptions, RecoveryReport, 
 pub struct EngineOptions {
     pub dirs: Vec<PathBuf>,
     pub shards: u16,
-    /// Upper bound of each journal (per shard and directory), bytes.
+    /// The number of commit streams in each directory, which the shards share evenly. It must divide `shards`.
+    pub journals: u16,
+    /// Upper bound of each journal, bytes.
     pub journal_bytes_max: u64,
     /// Maximum dirty bytes in the page cache for logs with `durability=os` or `memory`, over all shards.
     /// None: a share of the available memory.
@@ -265,7 +267,7 @@ fn recover_all(
     let recovery = RecoveryOptions {
         dirs: options.dirs.clone(),
         failed_dirs,
-        shards: options.shards,
+        journals: options.journals,
         options: Arc::new(options.default_log_options.clone()),
         // Recovery may use the whole cache budget, because no shard has a cache yet.
         memory_bytes_max: options.cache_bytes,
@@ -334,11 +336,15 @@ pub fn seeds(options: &EngineOptions, recovered: &Recovered) -> Vec<StorageSeed>
     };
     let write_behind_bytes =
         options.write_behind_bytes.unwrap_or_else(|| available_bytes() / WRITE_BEHIND_SHARE);
+    let mut seats = Vec::from_iter(
+        recovered.volumes.iter().map(|_| Seat::for_shards(shards, recovered.journals).into_iter()),
+    );
     let seed = |(shard, logs): (u16, Vec<LogSeed>)| StorageSeed {
         shard: ShardId(shard),
         shards,
+        journals: recovered.journals,
         leader_epoch: recovered.leader_epoch,
-        volumes: recovered.volumes.clone(),
+        volumes: recovered.volumes.iter().cloned().zip(seats.iter_mut().filter_map(Iterator::next)).collect(),
         logs,
         relocations: of_shard(shard),
         removed: if shard == 0 { recovered.removed.clone() } else { Vec::new() },
@@ -410,7 +416,11 @@ fn run_shard<C: 'static>(
         let context =
             Rc::new((code.make)(ShardContext { id, shards, io: io.clone(), storage: Rc::clone(&storage) }));
         (code.attach)(&context, mesh.insert(end.attach(&io, Rc::clone(&context))).clone());
-        io.block_on(code.halt.unless_set(id.0, (code.main)(context))).map_err(failed)?;
+        let main = async {
+            (code.main)(context).await;
+            storage.outlast_other_shards().await;
+        };
+        io.block_on(code.halt.unless_set(id.0, main)).map_err(failed)?;
         Ok(storage.clean_shutdown_state())
     }));
     let served =

@@ -17,6 +17,7 @@ pub fn encode(checkpoint: &Checkpoint) -> Vec<u8> {
 }
 
 /// Encodes a checkpoint partition by partition, for a shard that has many.
+#[derive(Clone)]
 pub struct Encoder {
     out: Vec<u8>,
     count: u32,
@@ -59,6 +60,17 @@ impl Encoder {
         self.remote_starts.extend(partition.remote_start().map(|start| (self.count, start)));
         self.count += 1;
         self.crc = crc32c_append(self.crc, &self.out[self.crc_to..]);
+        self.crc_to = self.out.len();
+    }
+
+    /// Adds all partitions of another encoder, whose header is ignored.
+    pub fn append(&mut self, other: &Encoder) {
+        let partitions = &other.out[PARTITIONS_AT..];
+        self.out.extend_from_slice(partitions);
+        self.remote_starts
+            .extend(other.remote_starts.iter().map(|(number, start)| (self.count + number, *start)));
+        self.count += other.count;
+        self.crc = crc32c_combine(self.crc, other.crc, partitions.len());
         self.crc_to = self.out.len();
     }
 

@@ -1,7 +1,7 @@
 //! The reserve file: space and an inode that are released when a full disk has none left for a checkpoint.
 //! Without checkpoints, the journal fills up, and then not even a deletion can complete.
 //!
-//! Each shard has one per log directory; it is allocated and holds no data. Recovery deletes it before
+//! Each commit stream has one, which its committer keeps; it is allocated and holds no data. Recovery deletes it before
 //! writing anything, and it is created again once there is space.
 
 use std::cell::{Cell, RefCell};
@@ -17,7 +17,7 @@ use crate::bounds::RESERVE_FILE_BYTES;
 
 const NAME: &str = "thalweg-ballast.";
 
-/// One shard's reserve file in one log directory.
+/// One stream's reserve file in one log directory.
 pub struct ReserveFile {
     io: Io,
     path: PathBuf,

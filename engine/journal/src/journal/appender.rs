@@ -1,6 +1,6 @@
-//! The append side of a journal: batches are queued here for the next commit, and their callers wait for it.
+//! A shard's handle of a journal: batches are queued here for the next commit, and their callers wait for it.
 
-use std::cell::{Cell, RefCell, RefMut};
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -8,7 +8,6 @@ use std::rc::Rc;
 use thalweg_engine_format::checkpoint::Amendment;
 use thalweg_engine_format::unit::{Offset, Sequence};
 use thalweg_engine_io::error::IoFailure;
-use thalweg_engine_io::id::ShardId;
 use thalweg_engine_io::io::PAGE_BYTES;
 use thalweg_engine_io::reactor::sync::{Notify, OwnedPermit};
 use thalweg_engine_io::reactor::{Boxed, Io};
@@ -16,10 +15,12 @@ use uuid::Uuid;
 
 use super::commit::{Entry, used_bytes};
 use super::file::{JournalFileId, Lane};
-use super::group::{CommitObserver, CommitTicket, Group, Unobserved};
+use super::pending::{CommitObserver, CommitTicket, Pending, Unobserved};
+use super::queue::{Placement, Queue};
 use super::space::Space;
+use super::stream::Seat;
 use super::writer::CommitWriter;
-use crate::bounds::{COMMITS_IN_FLIGHT_MAX, CONCURRENT_COMMIT_BYTES_MIN};
+use crate::bounds::SWEEP_FREE_SPACE_DIVISOR;
 use crate::disk::{DiskSpace, FailedMark};
 
 /// The settings of one journal.
@@ -27,16 +28,23 @@ pub struct JournalSettings {
     pub dir: PathBuf,
     /// The journal id, which is random per log directory; see `commit`.
     pub journal: Uuid,
-    pub shard: ShardId,
+    pub seat: Rc<Seat>,
     pub lane: Lane,
     pub generation: u64,
     pub bytes_max: u64,
-    /// Notified when half of the journal is in use or, in the cached lane, when a commit waits for space.
+    /// Notified when the journal [needs a flush](Journal::needs_flush) that would free a file.
     pub checkpoint_wanted: Notify,
     /// The free space of the log directory. The journal's growth does not use its reserve.
     pub disk_space: Rc<DiskSpace>,
     /// The log directory's failure flag, which is set when this journal first fails.
     pub has_failed: FailedMark,
+}
+
+impl JournalSettings {
+    #[inline]
+    pub(super) fn queue(&self) -> &Queue {
+        self.seat.queue(self.lane)
+    }
 }
 
 /// When a journal that finds no file creates one.
@@ -56,39 +64,27 @@ pub struct Submitted {
     pub ticket: CommitTicket,
 }
 
-/// One journal of a shard in a directory. Cheap to share (`Rc`) within the shard.
+/// One lane's journal in a directory, as one shard uses it. Cheap to share (`Rc`) within the shard.
 pub struct Journal {
-    pub(super) io: Io,
-    pub(super) settings: Rc<JournalSettings>,
-    pub(super) space: Rc<Space>,
-    pub(super) queue: RefCell<VecDeque<Group>>,
-    next_sequence: Cell<Sequence>,
-    /// Everything up to this commit is durable, without a gap.
-    pub(super) committed_sequence: Cell<Sequence>,
-    /// Commits that are being written.
-    pub(super) in_flight: Cell<usize>,
-    pub(super) failure: RefCell<Option<IoFailure>>,
-    /// Set while the next commit has waited too long for journal or disk space. New appends are rejected meanwhile.
-    pub(super) stuck: RefCell<Option<IoFailure>>,
-    pub(super) closing: Cell<bool>,
-    pub(super) work: Notify,
-    idle: Notify,
+    settings: Rc<JournalSettings>,
+    /// The files. Only the committer has them.
+    pub(super) space: Option<Rc<Space>>,
+    /// This shard's entries that wait for their commits, oldest first.
+    pending: RefCell<VecDeque<Pending>>,
+    /// The atomic commit that this shard is filling, and how many of its entries are still to come.
+    reserved: Cell<Option<(Sequence, usize)>>,
+    is_swept: Cell<bool>,
+    /// Notified when the committer's news have been handled.
+    updated: Notify,
 }
 
 impl Journal {
-    /// Opens the journal on the files that recovery left (`files`), and starts its writing task.
+    /// On the committer, opens the journal on the files that recovery left (`files`), and starts its writing task. Any other shard
+    /// waits for that.
     ///
     /// # Errors
     /// When the first file cannot be created.
-    pub async fn open(
-        io: &Io,
-        settings: JournalSettings,
-        files: &[JournalFileId],
-    ) -> Result<Rc<Journal>, IoFailure> {
-        Journal::open_with(io, settings, files, FirstFile::Now).await
-    }
-
-    pub fn open_with<'a>(
+    pub fn open<'a>(
         io: &'a Io,
         settings: JournalSettings,
         files: &'a [JournalFileId],
@@ -96,53 +92,44 @@ impl Journal {
     ) -> Boxed<'a, Result<Rc<Journal>, IoFailure>> {
         Box::pin(async move {
             let settings = Rc::new(settings);
-            let space = Rc::new(Space::new(io, &settings));
-            for id in files {
-                match settings.lane {
-                    Lane::Durable => drop(space.adopt(*id).await?),
-                    Lane::Cached => space.discard(*id).await,
-                }
-            }
-            match first_file {
-                FirstFile::Now => space.prepare().await?,
-                FirstFile::Unwritten => space.prepare_unwritten().await?,
-                FirstFile::Deferred => (),
-            }
-            let journal = Rc::new(Journal {
-                io: io.clone(),
-                settings,
-                space,
-                queue: RefCell::new(VecDeque::new()),
-                next_sequence: Cell::new(Sequence::new(1)),
-                committed_sequence: Cell::new(Sequence::NONE),
-                in_flight: Cell::new(0),
-                failure: RefCell::new(None),
-                stuck: RefCell::new(None),
-                closing: Cell::new(false),
-                work: Notify::new(),
-                idle: Notify::new(),
-            });
-            io.spawn("journal", Rc::clone(&journal).write_commits()).detach();
+            let space = if settings.seat.is_committer() {
+                let opened = open_files(io, &settings, files, first_file).await;
+                settings.queue().note_opened(opened.as_ref().map(drop).map_err(IoFailure::clone));
+                Some(opened?)
+            } else {
+                opened_by_committer(&settings).await?;
+                None
+            };
+            let (pending, reserved, is_swept, updated) = Default::default();
+            let journal = Rc::new(Journal { settings, space, pending, reserved, is_swept, updated });
+            io.spawn("journal news", Rc::clone(&journal).follow_news()).detach();
             Ok(journal)
         })
     }
 
-    /// Creates the first file, if that was deferred.
+    #[inline]
+    fn queue(&self) -> &Queue {
+        self.settings.queue()
+    }
+
+    #[inline]
+    fn seat(&self) -> usize {
+        self.settings.seat.index
+    }
+
+    /// Creates the first file, if that was deferred. Only a journal that no other shard shares may defer it.
     pub async fn prepare(&self) -> Result<(), IoFailure> {
-        self.space.prepare_late().await
+        let Some(space) = &self.space else { return Ok(()) };
+        space.prepare_late().await
     }
 
     pub fn has_files(&self) -> bool {
-        self.space.has_files()
+        self.queue().fill().has_files
     }
 
     /// Whether `entries` with `bytes` in total can be written after the queued commits without a new file or a checkpoint.
     pub fn has_room_for(&self, entries: usize, bytes: usize) -> bool {
-        let queue = self.queue.borrow();
-        let commits =
-            queue.iter().map(|group| (group.entries.len(), group.payload_bytes)).chain([(entries, bytes)]);
-        let padded = commits.map(|(entries, bytes)| used_bytes(entries, bytes).next_multiple_of(PAGE_BYTES));
-        !self.space.is_awaited() && self.space.has_room_for(padded.sum())
+        self.queue().has_room_for(used_bytes(entries, bytes).next_multiple_of(PAGE_BYTES))
     }
 
     pub fn dir(&self) -> &Path {
@@ -163,221 +150,291 @@ impl Journal {
         observer: Rc<dyn CommitObserver>,
         admitted: OwnedPermit,
     ) -> Submitted {
-        self.add(entry, observer, Offset::new(end), Some(admitted))
+        self.add(entry, false, |pending, bytes| {
+            pending.add(observer, Offset::new(end), bytes, Some(admitted))
+        })
     }
 
     /// Queues an entry that its log applies only once it is durable. An amendment makes its commit atomic, so that it counts only
     /// together with all that was submitted before it.
     pub fn submit_ahead(&self, entry: Entry) -> Submitted {
         assert_eq!(self.lane(), Lane::Durable, "the cached lane may lose any part of its end");
-        self.open_group(1, entry.bytes.len()).is_atomic |= Amendment::is_in(&entry.bytes);
-        self.add(entry, Rc::new(Unobserved), Offset::default(), None)
+        let is_atomic = Amendment::is_in(&entry.bytes);
+        self.add(entry, is_atomic, |pending, bytes| {
+            pending.add(Rc::new(Unobserved), Offset::default(), bytes, None)
+        })
     }
 
-    /// Makes sure that the next entry joins a commit after `floor`, and returns its sequence. It is the first of `entries` with
-    /// `bytes` in total, and the caller submits it without yielding.
+    /// Returns a sequence above `floor`, and makes sure that the next entry joins no earlier commit. That entry is the first of
+    /// `entries` with `bytes` in total.
     pub fn open_commit_after(&self, floor: Sequence, entries: usize, bytes: usize) -> Sequence {
-        while self.open_group(entries, bytes).sequence <= floor {
-            self.queue.borrow_mut().push_back(self.new_group());
-        }
-        self.open_group(entries, bytes).sequence
+        self.queue().open_commit_after(floor, entries, bytes)
     }
 
-    fn add(
-        &self,
-        entry: Entry,
-        observer: Rc<dyn CommitObserver>,
-        end: Offset,
-        admitted: Option<OwnedPermit>,
-    ) -> Submitted {
-        let mut group = self.open_group(1, entry.bytes.len());
-        group.add(entry, observer, end, admitted);
-        let submitted = Submitted { sequence: group.sequence.get(), ticket: group.ticket.clone() };
-        drop(group);
-        if self.may_start() {
-            self.work.notify_all();
+    fn add(&self, entry: Entry, is_atomic: bool, observe: impl FnOnce(&mut Pending, usize)) -> Submitted {
+        let placement = match self.reserved.take() {
+            Some((sequence, entries)) => {
+                self.reserved.set((entries > 1).then_some((sequence, entries - 1)));
+                Placement::Reserved(sequence)
+            }
+            None => Placement::Last { is_atomic },
+        };
+        let bytes = entry.bytes.len();
+        let sequence = self.queue().push(self.seat(), entry, placement);
+        let mut all = self.pending.borrow_mut();
+        if all.back().is_none_or(|last| last.sequence != sequence) {
+            all.push_back(Pending::new(sequence));
+            if self.queue().is_finished() {
+                // No writer is left to report the failure.
+                self.queue().news[self.seat()].raise();
+            }
         }
-        submitted
+        let last = all.len() - 1;
+        observe(&mut all[last], bytes);
+        Submitted { sequence: sequence.get(), ticket: all[last].ticket.clone() }
     }
 
     /// Puts the next `entries` entries, which have `bytes` in total, into one atomic commit. The caller submits them without yielding.
     pub fn reserve_atomic(&self, entries: usize, bytes: usize) {
         assert_eq!(self.lane(), Lane::Durable, "the cached lane may lose any part of its end");
-        let mut group = self.open_group(entries, bytes);
-        (group.is_atomic, group.reserved_entries) = (true, entries);
+        self.cancel_reserved();
+        self.reserved.set((entries > 0).then(|| (self.queue().reserve_atomic(entries, bytes), entries)));
+        // If some entries go elsewhere, the commits of all shards would wait for them.
+        self.queue().news[self.seat()].raise();
     }
 
-    /// The last queued group, or a new one if that has no room for these entries.
-    fn open_group(&self, entries: usize, bytes: usize) -> RefMut<'_, Group> {
-        let mut queue = self.queue.borrow_mut();
-        if !queue.back().is_some_and(|group| group.takes(entries, bytes)) {
-            queue.push_back(self.new_group());
+    fn cancel_reserved(&self) {
+        if let Some((sequence, entries)) = self.reserved.take() {
+            self.queue().cancel_reserved(sequence, entries);
         }
-        let last = queue.len() - 1;
-        RefMut::map(queue, |queue| &mut queue[last])
     }
 
-    pub(super) fn new_group(&self) -> Group {
-        Group::new(self.next_sequence.replace(self.next_sequence.get().next()))
-    }
-
-    /// Whether the next commit may start. It may if none is in flight, and otherwise only if it is large
-    /// enough, since each write costs the device and this core about the same. The cached lane has one commit
-    /// in flight, because the kernel serializes buffered writes to a file.
-    ///
-    /// An atomic commit waits for all earlier ones. If one of them were lost, its entries would continue only some of their logs.
-    pub(super) fn may_start(&self) -> bool {
-        let in_flight = self.in_flight.get();
-        let queue = self.queue.borrow();
-        let Some(next) = queue.front() else { return false };
-        in_flight == 0
-            || in_flight < COMMITS_IN_FLIGHT_MAX
-                && self.lane() == Lane::Durable
-                && !next.is_atomic
-                && (next.payload_bytes >= CONCURRENT_COMMIT_BYTES_MIN || queue.len() > 1)
+    /// Passes the outcomes of commits to this shard's observers, and the need for space to its storage.
+    async fn follow_news(self: Rc<Self>) {
+        let (_clear, queue) = (ClearPending(&self), self.queue());
+        // The disk counts as full on this shard too while the committer finds it so.
+        let mut blocked = None;
+        loop {
+            queue.news[self.seat()].wait().await;
+            self.cancel_reserved();
+            let block = || blocked.take().unwrap_or_else(|| self.settings.disk_space.block_commit());
+            blocked = (self.space.is_none() && queue.is_blocked()).then(block);
+            // In this order, a commit that has ended and is not committed has failed.
+            let (ended, committed) = (queue.ended(), queue.committed());
+            let next = || self.pending.borrow_mut().pop_front_if(|pending| pending.sequence <= ended);
+            while let Some(pending) = next() {
+                let failure = (pending.sequence > committed).then(|| self.failure());
+                pending.finish(match failure {
+                    None => Ok(()),
+                    Some(Some(failure)) => Err(failure),
+                    Some(None) => unreachable!("a commit fails only once its stream has failed"),
+                });
+            }
+            if let Some(failure) = self.stuck() {
+                self.pending.borrow().iter().for_each(|pending| pending.time_out(&failure));
+            }
+            if self.needs_flush() && self.oldest_full().is_some() {
+                self.settings.checkpoint_wanted.notify_one();
+            }
+            self.updated.notify_all();
+        }
     }
 
     /// The failure after which nothing more is acknowledged, if there was one.
     #[inline]
     pub fn failure(&self) -> Option<IoFailure> {
-        self.failure.borrow().clone()
+        self.settings.seat.failure()
     }
 
     /// The cause, if the next commit has waited for space for longer than its timeout. Queued commits are
     /// still written later.
     #[inline]
     pub fn stuck(&self) -> Option<IoFailure> {
-        self.stuck.borrow().clone()
+        self.queue().stuck()
     }
 
-    /// Records that a commit has failed. Nothing is acknowledged after that.
-    pub(super) fn fail(&self, failure: &IoFailure) {
-        self.settings.has_failed.set();
-        if self.failure.borrow_mut().replace(failure.clone()).is_none() {
-            tracing::error!(
-                event = "journal_failed",
-                "Log directory {} rejects writes after a journal I/O error: {failure}. {} and restart the broker",
-                self.dir().display(),
-                failure.remedy()
-            );
-        }
-    }
-
-    /// Stops acknowledging, as after a failed commit. It is called when another sync in the log directory fails.
-    pub fn fence(&self, failure: &IoFailure) {
-        self.failure.borrow_mut().get_or_insert_with(|| failure.clone());
-        self.work.notify_all();
-        self.space.interrupt(failure);
-    }
-
+    /// Everything up to this commit is durable. This shard's observers may not have been told yet.
     pub fn committed_sequence(&self) -> u64 {
-        self.committed_sequence.get().get()
+        self.queue().committed().get()
     }
 
     /// Sequence that the next new commit will have.
     pub fn next_sequence(&self) -> u64 {
-        self.next_sequence.get().get()
+        self.queue().next_sequence().get()
     }
 
-    pub fn generation(&self) -> u64 {
-        self.settings.generation
-    }
-
-    /// Whether the journal is full enough that its oldest records should be flushed to segments now.
+    /// Whether the journal is full enough that its oldest records should be flushed to segments now, and this shard has some of them.
     pub fn needs_flush(&self) -> bool {
-        self.space.needs_flush()
+        self.queue().needs_flush(self.seat())
     }
 
     /// Whether the journal is so full that appends would soon have to wait.
+    #[inline]
     pub fn is_nearly_full(&self) -> bool {
-        self.space.is_nearly_full()
+        self.queue().is_nearly_full()
     }
 
     /// Bytes of all commits since the journal was opened, for [`release`](Self::release).
     pub fn committed_bytes(&self) -> u64 {
-        self.space.demand.committed_bytes()
+        self.queue().fill().committed_bytes
     }
 
     /// The sequence of the last commit in the oldest full file; None if no full file has needed commits.
     pub fn oldest_full(&self) -> Option<u64> {
-        self.space.oldest_full().map(|last| last.get())
+        self.queue().fill().oldest_full.map(Sequence::get)
     }
 
-    /// Deletes an unused journal file to free disk space. Returns whether there was one.
+    /// On the committer, deletes an unused journal file to free disk space. Returns whether there was one.
     pub async fn delete_unused_file(&self) -> bool {
-        self.space.delete_unused_file().await
+        let Some(space) = &self.space else { return false };
+        space.delete_unused_file().await
     }
 
     /// Reports that `logs` logs have to flush `bytes` in total to free the oldest file of a cached journal.
     /// Small flushes make it grow.
     pub fn note_forced_flush(&self, logs: usize, bytes: u64) {
-        self.space.cached_size.note_forced_flush(logs, bytes);
+        self.queue().note_forced_flush(logs, bytes);
+        self.deliver_orders();
     }
 
     /// Lets a cached journal exceed its usual size for a while, to a total of at most `bytes_max`.
     pub fn allow_overflow(&self, bytes_max: u64) {
-        self.space.allow_overflow(bytes_max);
+        self.queue().allow_overflow(bytes_max);
+        self.deliver_orders();
     }
 
-    /// Shrinks a cached journal that has grown by at most one file, once its load has dropped.
-    pub async fn shrink(&self) {
-        self.space.shrink().await;
-    }
-
-    /// From the next release on, the target size lets `bytes` be committed before a checkpoint is needed.
-    pub fn hold_between_checkpoints(&self, bytes: u64) {
-        self.space.demand.hold_between_checkpoints(bytes);
-    }
-
-    /// Lets the journal grow, because a sweep frees it more slowly than checkpoints do. Returns the size that it may reach.
-    pub fn begin_sweep(&self) -> u64 {
-        self.space.begin_sweep()
-    }
-
-    pub fn end_sweep(&self) {
-        self.space.demand.sweep_bytes.set(None);
-    }
-
-    pub fn is_swept(&self) -> bool {
-        self.space.is_swept()
-    }
-
-    /// Frees the files that hold only commits below `needed`. The checkpoint that allows this began at
-    /// `committed_bytes`. All those commits must have ended.
-    pub fn release(&self, needed: u64, committed_bytes: u64) {
-        assert!(needed <= self.committed_sequence() + 1, "a commit is released before it has ended");
-        self.space.release(Sequence::new(needed), committed_bytes);
-    }
-
-    /// Waits until all submitted commits are durable or have failed, records that with an empty commit, and
-    /// ends the writer task.
-    pub async fn close(&self) {
-        self.closing.set(true);
-        self.work.notify_all();
-        while !self.queue.borrow().is_empty() || self.closing.get() {
-            self.idle.notified().await;
+    fn deliver_orders(&self) {
+        match &self.space {
+            Some(space) => space.obey(),
+            None => self.queue().ordered.raise(),
         }
     }
 
-    /// After the checkpoint of a clean shutdown: the next start does not need the journal's files.
-    pub async fn mark_unneeded(&self) {
-        self.space.expectations.remove_all().await;
+    /// On the committer, shrinks a cached journal that has grown by at most one file, once its load has dropped.
+    pub async fn shrink(&self) {
+        if let Some(space) = &self.space {
+            space.shrink().await;
+        }
     }
 
-    async fn write_commits(self: Rc<Self>) {
-        let _clear = ClearQueue(&self);
-        CommitWriter::new(Rc::clone(&self)).run().await;
-        self.closing.set(false);
-        self.idle.notify_all();
+    /// Lets the journal grow as far as the disk has plenty of space, because this shard's sweep frees it more slowly than checkpoints
+    /// do. Returns the size that it may reach.
+    pub fn begin_sweep(&self) -> u64 {
+        let spare_bytes = self.settings.disk_space.spare_bytes() / SWEEP_FREE_SPACE_DIVISOR;
+        let bytes = (self.queue().fill().total_bytes + spare_bytes).min(self.settings.bytes_max);
+        self.set_sweep(Some(bytes));
+        bytes.max(self.queue().fill().wanted_bytes)
+    }
+
+    pub fn end_sweep(&self) {
+        self.set_sweep(None);
+    }
+
+    fn set_sweep(&self, bytes: Option<u64>) {
+        self.is_swept.set(bytes.is_some());
+        self.queue().set_sweep(self.seat(), bytes);
+        self.deliver_orders();
+    }
+
+    /// Whether this shard is in a sweep.
+    pub fn is_swept(&self) -> bool {
+        self.is_swept.get()
+    }
+
+    /// Declares that this shard needs no commit below `needed`. All those commits must have ended. The cached lane then frees the files
+    /// that no shard needs; the flush that allows this began at `committed_bytes`.
+    pub fn release(&self, needed: u64, committed_bytes: u64) {
+        assert!(needed <= self.committed_sequence() + 1, "a commit is released before it has ended");
+        self.queue().release(self.seat(), Sequence::new(needed), committed_bytes);
+        self.deliver_orders();
+    }
+
+    /// On the committer, frees the durable lane's files that hold only commits below `needed`, where a durable checkpoint starts its
+    /// replay. That checkpoint began at `committed_bytes`, and `interval_bytes` should be committed before the next one is needed.
+    pub fn free(&self, needed: u64, committed_bytes: u64, interval_bytes: u64) {
+        assert!(needed <= self.committed_sequence() + 1, "a commit is freed before it has ended");
+        let Some(space) = &self.space else { unreachable!("only the committer writes checkpoints") };
+        space.demand.hold_between_checkpoints(interval_bytes);
+        space.release(Sequence::new(needed), committed_bytes);
+    }
+
+    /// Waits until this shard's commits are durable or have failed. The last shard to close also waits for the empty commit that
+    /// records that.
+    pub async fn close(&self) {
+        let seat = &self.settings.seat;
+        seat.close();
+        while !self.pending.borrow().is_empty() || seat.are_all_closed() && !self.queue().is_finished() {
+            self.updated.notified().await;
+        }
+    }
+
+    /// On the committer, after the checkpoint of a clean shutdown: the next start does not need the journal's files.
+    pub async fn mark_unneeded(&self) {
+        if let Some(space) = &self.space {
+            space.expectations.remove_all().await;
+        }
     }
 }
 
-/// Drops the queued commits when the writer task is cancelled. They hold their logs, which hold this journal, so that none of
-/// them would be freed.
-struct ClearQueue<'a>(&'a Journal);
+/// Opens the files on the committer, and starts the tasks that use them.
+async fn open_files(
+    io: &Io,
+    settings: &Rc<JournalSettings>,
+    files: &[JournalFileId],
+    first_file: FirstFile,
+) -> Result<Rc<Space>, IoFailure> {
+    let space = Rc::new(Space::new(io, settings));
+    for id in files {
+        match settings.lane {
+            Lane::Durable => drop(space.adopt(*id).await?),
+            Lane::Cached => space.discard(*id).await,
+        }
+    }
+    match first_file {
+        FirstFile::Now => space.prepare().await?,
+        FirstFile::Unwritten => space.prepare_unwritten().await?,
+        FirstFile::Deferred => (),
+    }
+    space.publish();
+    io.spawn("journal", CommitWriter::new(io, settings, &space).run()).detach();
+    let (owned, committer) = (Rc::clone(&space), Committer(Rc::clone(settings)));
+    let obey = async move {
+        let committer = committer;
+        loop {
+            committer.0.queue().ordered.wait().await;
+            owned.obey();
+        }
+    };
+    io.spawn("journal space", obey).detach();
+    Ok(space)
+}
 
-impl Drop for ClearQueue<'_> {
+async fn opened_by_committer(settings: &JournalSettings) -> Result<(), IoFailure> {
+    if settings.lane == Lane::Cached {
+        settings.seat.want_cached_journal();
+    }
+    loop {
+        match settings.queue().opened() {
+            Some(outcome) => return outcome,
+            None => settings.queue().news[settings.seat.index].wait().await,
+        }
+    }
+}
+
+/// Tells the other shards when the committer's tasks are cancelled.
+struct Committer(Rc<JournalSettings>);
+
+impl Drop for Committer {
     fn drop(&mut self) {
-        drop(self.0.queue.take());
+        self.0.seat.abandon(&self.0.dir);
+    }
+}
+
+/// Drops the pending entries when the shard stops. They hold their logs, which hold this journal, so that none of them would be freed.
+struct ClearPending<'a>(&'a Journal);
+
+impl Drop for ClearPending<'_> {
+    fn drop(&mut self) {
+        drop(self.0.pending.take());
     }
 }

@@ -1,104 +1,10 @@
-//! The entries of one group commit, and the observers that are notified when it completes.
+//! The entries of one group commit, from any shards. Pure; no I/O.
 
-use std::cell::RefCell;
-use std::future::poll_fn;
-use std::rc::Rc;
-use std::task::{Poll, Waker};
+use thalweg_engine_format::unit::Sequence;
+use thalweg_engine_io::io::PAGE_BYTES;
 
-use thalweg_engine_format::unit::{Offset, Sequence};
-use thalweg_engine_io::error::IoFailure;
-use thalweg_engine_io::io::prefetch::Depth;
-use thalweg_engine_io::reactor::sync::OwnedPermit;
-
-use super::commit::Entry;
-use crate::bounds::{COMMIT_BYTES_MAX, COMMIT_ENTRIES_MAX, PREFETCHED_LOGS};
-
-/// Is notified, in commit order, when its entries have reached the journal's durability.
-pub trait CommitObserver {
-    /// The observer's records below `end_offset` are durable. `bytes` of them have just become so.
-    fn committed(self: Rc<Self>, end_offset: i64, bytes: usize);
-
-    /// Starts loading the memory that [`committed`](Self::committed) will touch.
-    fn prefetch_commit(&self, _depth: Depth) {}
-
-    /// The observer's entry is delayed, so requests that wait for it may get an error. It may still be committed later.
-    fn delayed(self: Rc<Self>);
-
-    /// The commit of the observer's entry has failed, and so will all later commits.
-    fn failed(self: Rc<Self>);
-}
-
-/// For an entry whose submitter acts on the ticket alone.
-pub(super) struct Unobserved;
-
-impl CommitObserver for Unobserved {
-    fn committed(self: Rc<Self>, _: i64, _: usize) {}
-    fn delayed(self: Rc<Self>) {}
-    fn failed(self: Rc<Self>) {}
-}
-
-#[derive(Default)]
-struct TicketState {
-    outcome: Option<Result<(), IoFailure>>,
-    /// The error for callers that accept a timeout. The commit itself is still pending.
-    timed_out: Option<IoFailure>,
-    waiting: Vec<Waker>,
-}
-
-/// Resolves when a commit is durable, or has failed.
-#[derive(Clone, Default)]
-pub struct CommitTicket(Rc<RefCell<TicketState>>);
-
-impl CommitTicket {
-    /// Waits until the commit is durable, has failed or has timed out.
-    ///
-    /// # Errors
-    /// The failed write or sync, after which this journal commits nothing more. Or the reason why the commit
-    /// has waited too long for space; it is still queued then.
-    pub async fn done(&self) -> Result<(), IoFailure> {
-        self.wait(true).await
-    }
-
-    /// Like [`done`](Self::done), but without a timeout: an error means that the commit will never succeed.
-    ///
-    /// # Errors
-    /// The failed write or sync.
-    pub async fn outcome(&self) -> Result<(), IoFailure> {
-        self.wait(false).await
-    }
-
-    async fn wait(&self, may_time_out: bool) -> Result<(), IoFailure> {
-        poll_fn(|context| {
-            let mut state = self.0.borrow_mut();
-            if let Some(outcome) = &state.outcome {
-                return Poll::Ready(outcome.clone());
-            }
-            if let Some(failure) = state.timed_out.as_ref().filter(|_| may_time_out) {
-                return Poll::Ready(Err(failure.clone()));
-            }
-            if !state.waiting.last().is_some_and(|last| last.will_wake(context.waker())) {
-                state.waiting.push(context.waker().clone());
-            }
-            Poll::Pending
-        })
-        .await
-    }
-
-    fn time_out(&self, failure: &IoFailure) {
-        self.0.borrow_mut().timed_out = Some(failure.clone());
-        self.wake();
-    }
-
-    pub fn finish(&self, outcome: Result<(), IoFailure>) {
-        self.0.borrow_mut().outcome = Some(outcome);
-        self.wake();
-    }
-
-    fn wake(&self) {
-        let waiting = std::mem::take(&mut self.0.borrow_mut().waiting);
-        waiting.into_iter().for_each(Waker::wake);
-    }
-}
+use super::commit::{Entry, used_bytes};
+use crate::bounds::{COMMIT_BYTES_MAX, COMMIT_ENTRIES_MAX};
 
 /// Batches that become durable together.
 #[derive(Default)]
@@ -106,14 +12,13 @@ pub(super) struct Group {
     pub sequence: Sequence,
     pub entries: Vec<Entry>,
     pub payload_bytes: usize,
-    pub ticket: CommitTicket,
     /// Whether a crash must leave all of the entries or none.
     pub is_atomic: bool,
-    /// The number of further entries that join this group, whatever their size.
-    pub reserved_entries: usize,
-    /// The permits for the group's bytes in the limit on uncommitted data. They are released with the group.
-    admitted: Vec<OwnedPermit>,
-    observers: Vec<(Rc<dyn CommitObserver>, Offset)>,
+    /// The seats that have entries in it.
+    pub seats: Vec<usize>,
+    /// The further entries that join this group whatever their size, and about how many bytes they have.
+    reserved_entries: usize,
+    reserved_bytes: usize,
 }
 
 impl Group {
@@ -124,52 +29,35 @@ impl Group {
 
     /// Whether `entries` batches with a total of `bytes` may join; the first always may.
     pub fn takes(&self, entries: usize, bytes: usize) -> bool {
-        self.entries.is_empty()
-            || self.reserved_entries > 0
-            || (self.entries.len() + entries <= COMMIT_ENTRIES_MAX
-                && self.payload_bytes + bytes <= COMMIT_BYTES_MAX)
+        let present = self.entries.len() + self.reserved_entries;
+        present == 0
+            || (present + entries <= COMMIT_ENTRIES_MAX
+                && self.payload_bytes + self.reserved_bytes + bytes <= COMMIT_BYTES_MAX)
     }
 
-    pub fn add(
-        &mut self,
-        entry: Entry,
-        observer: Rc<dyn CommitObserver>,
-        end: Offset,
-        admitted: Option<OwnedPermit>,
-    ) {
-        self.reserved_entries = self.reserved_entries.saturating_sub(1);
+    pub fn add(&mut self, entry: Entry) {
         self.payload_bytes += entry.bytes.len();
         self.entries.push(entry);
-        self.observers.push((observer, end));
-        self.admitted.extend(admitted);
     }
 
-    /// Fails the callers that accept a timeout, because the commit may take long. The group is still
-    /// committed once there is space.
-    pub fn time_out(&self, failure: &IoFailure) {
-        self.ticket.time_out(failure);
-        for (observer, _) in &self.observers {
-            Rc::clone(observer).delayed();
-        }
+    pub fn reserve_atomic(&mut self, entries: usize, bytes: usize) {
+        self.is_atomic = true;
+        self.reserved_entries += entries;
+        self.reserved_bytes += bytes;
     }
 
-    /// Reports the outcome: first to the logs, then to the tasks that wait for the ticket.
-    pub fn finish(self, outcome: Result<(), IoFailure>) {
-        for (observers, entries) in
-            self.observers.chunks(PREFETCHED_LOGS).zip(self.entries.chunks(PREFETCHED_LOGS))
-        {
-            for depth in Depth::ALL {
-                let runs = observers.chunk_by(|(one, _), (next, _)| Rc::ptr_eq(one, next));
-                runs.for_each(|of_log| of_log[0].0.prefetch_commit(depth));
-            }
-            for ((observer, end), entry) in observers.iter().cloned().zip(entries) {
-                if outcome.is_ok() {
-                    observer.committed(end.get(), entry.bytes.len())
-                } else {
-                    observer.failed()
-                }
-            }
-        }
-        self.ticket.finish(outcome);
+    pub fn release_reserved(&mut self, entries: usize, bytes: usize) {
+        self.reserved_entries -= entries;
+        self.reserved_bytes = self.reserved_bytes.saturating_sub(bytes);
+    }
+
+    /// Whether all reserved entries have arrived.
+    pub fn is_complete(&self) -> bool {
+        self.reserved_entries == 0
+    }
+
+    /// Bytes of the commit on disk.
+    pub fn padded_bytes(&self) -> usize {
+        used_bytes(self.entries.len(), self.payload_bytes).next_multiple_of(PAGE_BYTES)
     }
 }

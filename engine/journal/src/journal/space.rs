@@ -8,6 +8,9 @@
 //!
 //! The cached lane's files are only allocated. Its commits go to the page cache, and are not needed once
 //! their batches have been written to segments.
+//!
+//! Only the committer has the files. It [publishes](Space::publish) after each change how full they are, and [obeys](Space::obey) what the
+//! shards order.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -29,11 +32,12 @@ use super::demand::Demand;
 use super::expectation::Expectations;
 use super::file::{self, FIRST_COMMIT, JournalFileId, Lane};
 use super::overflow::Overflow;
+use super::queue::{Fill, Orders};
 use crate::bounds::{
     CACHED_JOURNAL_FILES, GROWN_JOURNAL_FLUSH_PERCENT, JOURNAL_FILE_BYTES, JOURNAL_FIRST_FILE_BYTES,
     JOURNAL_FLUSH_PERCENT, JOURNAL_NEARLY_FULL_PERCENT, JOURNAL_PREWRITE_BYTES, JOURNAL_RETRY_MS,
     JOURNAL_SMALL_FILE_BYTES, PREWRITE_AHEAD_BYTES, PREWRITE_PAUSE_MAX, PREWRITE_PAUSE_SHARE,
-    PREWRITE_UNTIL_SHARE, SWEEP_FREE_SPACE_DIVISOR, SWEEP_PREWRITTEN_AT_SHARE,
+    PREWRITE_UNTIL_SHARE, SWEEP_PREWRITTEN_AT_SHARE,
 };
 use crate::canary::Canary;
 use crate::disk::SpaceClaim;
@@ -69,7 +73,7 @@ pub(super) struct Space {
     io: Io,
     settings: Rc<JournalSettings>,
     pub demand: Demand,
-    pub cached_size: CachedSize,
+    cached_size: CachedSize,
     overflow: Overflow,
     files: RefCell<Vec<JournalFile>>,
     /// Index of the file being written, and where in it the next commit goes.
@@ -81,8 +85,6 @@ pub(super) struct Space {
     awaited: Cell<bool>,
     /// The last attempt to grow failed. The failure is logged only once.
     growth_failed: Cell<bool>,
-    /// The failure after which no checkpoint will free a file.
-    interrupted: RefCell<Option<IoFailure>>,
     next_number: Cell<u32>,
     changed: Notify,
     pub expectations: Rc<Expectations>,
@@ -102,7 +104,6 @@ impl Space {
             growth_claim: Cell::new(None),
             awaited: Cell::new(false),
             growth_failed: Cell::new(false),
-            interrupted: RefCell::new(None),
             next_number: Cell::new(0),
             changed: Notify::new(),
             expectations: Expectations::new(io, settings.dir.clone(), settings.generation),
@@ -157,7 +158,7 @@ impl Space {
             Err(failure)
                 if failure.is_no_space()
                     && self.settings.lane == Lane::Durable
-                    && self.settings.shard.0 > 0 =>
+                    && self.settings.seat.number().0 > 0 =>
             {
                 self.grow(JOURNAL_SMALL_FILE_BYTES).await
             }
@@ -178,28 +179,61 @@ impl Space {
         self.grow_first(bytes).await
     }
 
-    /// Whether a commit is waiting for space.
-    pub fn is_awaited(&self) -> bool {
-        self.awaited.get()
+    /// Tells all shards how full the files are.
+    pub fn publish(&self) {
+        self.settings.queue().publish(Fill {
+            has_files: self.has_files(),
+            is_half_full: self.needs_flush(),
+            is_nearly_full: self.is_nearly_full(),
+            is_awaited: self.awaited.get(),
+            room_bytes: self.room_bytes(),
+            oldest_full: self.oldest_full(),
+            committed_bytes: self.demand.committed_bytes(),
+            total_bytes: self.total_bytes(),
+            wanted_bytes: self.demand.wanted_bytes(),
+        });
     }
 
-    pub fn has_files(&self) -> bool {
+    /// Carries out what the shards have ordered. A commit that waits for space then looks again, also for a failure of the stream.
+    pub fn obey(&self) {
+        let Orders { free, forced_flush, overflow_bytes_max, sweep_bytes } =
+            self.settings.queue().take_orders();
+        if let Some((logs, bytes)) = forced_flush {
+            self.cached_size.note_forced_flush(logs, bytes);
+        }
+        if let Some(bytes_max) = overflow_bytes_max {
+            self.overflow.note_stall(self.used_bytes(), bytes_max);
+        }
+        if let Some(bytes) = sweep_bytes {
+            self.demand.sweep_bytes.set(bytes);
+        }
+        match free {
+            Some((needed, committed_bytes)) => self.release(needed, committed_bytes),
+            None => self.announce(),
+        }
+    }
+
+    fn announce(&self) {
+        self.publish();
+        self.changed.notify_all();
+    }
+
+    fn has_files(&self) -> bool {
         !self.files.borrow().is_empty()
     }
 
     /// Waits for `bytes` of journal space for the commit with this sequence.
     pub async fn take(self: &Rc<Self>, bytes: usize, sequence: Sequence) -> Result<Slot, IoFailure> {
         loop {
-            if let Some(slot) = self.take_now(bytes, sequence) {
-                self.awaited.set(false);
-                return Ok(slot);
-            }
-            if let Some(failure) = self.interrupted.borrow().clone() {
-                self.awaited.set(false);
-                return Err(failure);
+            // After a failure, no checkpoint will free any space.
+            let taken =
+                self.take_now(bytes, sequence).map(Ok).or_else(|| self.settings.seat.failure().map(Err));
+            self.awaited.set(taken.is_none());
+            self.publish();
+            if let Some(taken) = taken {
+                return taken;
             }
             let changed = self.changed.notified();
-            self.awaited.set(true);
             // The journal exceeds its limit if no file is large enough for the commit, because no checkpoint
             // would help then.
             if !self.growing.get() && (self.claim_growth() || !self.could_fit(bytes)) {
@@ -212,35 +246,25 @@ impl Space {
                     grown => grown?,
                 }
             } else {
-                if self.settings.lane == Lane::Cached {
-                    self.settings.checkpoint_wanted.notify_one();
-                }
                 changed.await;
             }
         }
-    }
-
-    /// Ends the wait for journal space, because no checkpoint will free any after a failure.
-    pub fn interrupt(&self, failure: &IoFailure) {
-        self.interrupted.borrow_mut().get_or_insert_with(|| failure.clone());
-        self.changed.notify_all();
     }
 
     /// Returns space for a commit if some is free now. It may also start creating the next file.
     pub fn take_now(self: &Rc<Self>, bytes: usize, sequence: Sequence) -> Option<Slot> {
         let slot = self.find(bytes, sequence)?;
         self.grow_ahead();
-        if self.needs_flush() && self.has_full_file() {
-            self.settings.checkpoint_wanted.notify_one();
-        }
+        self.publish();
         Some(slot)
     }
 
-    /// Whether `bytes` fit the existing files now.
-    pub fn has_room_for(&self, bytes: usize) -> bool {
+    /// The largest commit that fits the existing files now.
+    fn room_bytes(&self) -> u64 {
         let files = self.files.borrow();
-        self.active.get().is_some_and(|(index, at)| files[index].has_room(at, bytes))
-            || files.iter().any(|file| file.is_free() && file.has_room(Position::new(FIRST_COMMIT), bytes))
+        let in_active = self.active.get().map(|(index, at)| files[index].bytes - at.get());
+        let in_free = files.iter().filter(|file| file.is_free()).map(|file| file.bytes - FIRST_COMMIT);
+        in_free.chain(in_active).max().unwrap_or(0)
     }
 
     /// Where the last commit ends.
@@ -318,15 +342,7 @@ impl Space {
             .detach();
     }
 
-    /// Raises the target size to the limit, as far as the disk has plenty of space. Returns the new target.
-    pub fn begin_sweep(&self) -> u64 {
-        let affordable =
-            self.total_bytes() + self.settings.disk_space.spare_bytes() / SWEEP_FREE_SPACE_DIVISOR;
-        self.demand.sweep_bytes.set(Some(affordable.min(self.settings.bytes_max)));
-        self.demand.wanted_bytes()
-    }
-
-    pub fn is_swept(&self) -> bool {
+    fn is_swept(&self) -> bool {
         self.demand.sweep_bytes.get().is_some()
     }
 
@@ -346,14 +362,9 @@ impl Space {
     /// Deletes an unused file because the disk is full. The journal grows again when there is space.
     pub async fn delete_unused_file(&self) -> bool {
         let Some(idle) = self.drop_idle() else { return false };
+        self.publish();
         tracing::warn!("Deleting unused journal file {} to free space on a full disk", idle.path.display());
         self.expectations.remove(idle.id).await && self.io.unlink(&*idle.path).await.is_ok()
-    }
-
-    /// Lets a cached journal [overflow](Overflow), to a total of at most `bytes_max`.
-    pub fn allow_overflow(&self, bytes_max: u64) {
-        self.overflow.note_stall(self.used_bytes(), bytes_max);
-        self.changed.notify_all();
     }
 
     /// Deletes one file of a cached journal that has grown, once flushes keep up again or its overflow has ended.
@@ -362,6 +373,7 @@ impl Space {
         let has_grown = self.settings.lane == Lane::Cached && self.total_bytes() > self.cached_size.bytes();
         let has_overflowed = self.total_bytes() > self.bytes_max() + self.next_file_bytes();
         let idle = if has_grown && (has_overflowed || !self.needs_flush()) { self.drop_idle() } else { None };
+        self.publish();
         if let Some(idle) = idle
             && self.expectations.remove(idle.id).await
         {
@@ -440,7 +452,7 @@ impl Space {
 
     async fn grow(&self, bytes: u64) -> Result<(), IoFailure> {
         self.growing.set(true);
-        let JournalSettings { shard, lane, .. } = *self.settings;
+        let (shard, lane) = (self.settings.seat.number(), self.settings.lane);
         let id = JournalFileId { shard, lane, number: self.next_number.get() };
         self.next_number.set(id.number + 1);
         let grown = self.create(id, bytes).await;
@@ -455,6 +467,7 @@ impl Space {
         }
         self.files.borrow_mut().push(grown?);
         self.growth_failed.set(false);
+        self.publish();
         Ok(())
     }
 
@@ -523,7 +536,7 @@ impl Space {
             }
         }
         self.expectations.sync_in_background();
-        self.changed.notify_all();
+        self.announce();
     }
 
     fn total_bytes(&self) -> u64 {
@@ -544,22 +557,15 @@ impl Space {
 
     /// The last sequence in the oldest full file; None if no full file holds needed commits. While a commit
     /// waits for space, the active file counts as full.
-    pub fn oldest_full(&self) -> Option<Sequence> {
+    fn oldest_full(&self) -> Option<Sequence> {
         let active = self.active.get().filter(|_| !self.awaited.get()).map(|(index, _)| index);
         let files = self.files.borrow();
         let full = files.iter().enumerate().filter(|(index, _)| Some(*index) != active);
         full.map(|(_, file)| file.last_sequence).filter(|last| *last != Sequence::NONE).min()
     }
 
-    /// Whether a checkpoint would free a file at once.
-    fn has_full_file(&self) -> bool {
-        let active = self.active.get().map(|(index, _)| index);
-        let files = self.files.borrow();
-        files.iter().enumerate().any(|(index, file)| !file.is_free() && Some(index) != active)
-    }
-
     /// Whether the journal is full enough that its oldest records should be flushed to segments now.
-    pub fn needs_flush(&self) -> bool {
+    fn needs_flush(&self) -> bool {
         if self.cached_size.has_grown() {
             // This uses the target size, not the size of the existing files: the journal adds a file only
             // when all are in use.
@@ -573,7 +579,7 @@ impl Space {
     }
 
     /// Whether the journal is so full that appends would soon have to wait.
-    pub fn is_nearly_full(&self) -> bool {
+    fn is_nearly_full(&self) -> bool {
         // The cached lane creates files almost instantly, so its limit counts as its capacity.
         let capacity_bytes = if self.settings.lane == Lane::Cached {
             self.cached_size.bytes_max()

@@ -46,10 +46,6 @@ pub(super) struct Window {
 }
 
 impl Window {
-    pub fn len(&self) -> usize {
-        self.commits.len()
-    }
-
     pub fn is_empty(&self) -> bool {
         self.commits.is_empty()
     }

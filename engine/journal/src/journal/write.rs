@@ -9,8 +9,9 @@ use bytes::Bytes;
 use thalweg_engine_io::bounds::GATHERED_PARTS_MAX;
 use thalweg_engine_io::error::{IoFailure, is_no_space};
 use thalweg_engine_io::io::{AlignedBuf, PAGE_BYTES};
+use thalweg_engine_io::reactor::Io;
 
-use super::appender::Journal;
+use super::appender::JournalSettings;
 use super::commit::{self, CommitLink};
 use super::file::Lane;
 use super::group::Group;
@@ -28,10 +29,10 @@ pub(super) enum Encoded {
 }
 
 impl Encoded {
-    /// Returns the commit of `padded` bytes, and its checksum.
-    pub fn new(journal: &Journal, follows: CommitLink, group: &Group, padded: usize) -> (Encoded, u32) {
-        let (id, entries) = (journal.settings.journal, &group.entries);
-        if journal.lane() == Lane::Durable || entries.len() + 2 > GATHERED_PARTS_MAX {
+    /// Returns the commit, and its checksum.
+    pub fn new(journal: &JournalSettings, follows: CommitLink, group: &Group) -> (Encoded, u32) {
+        let (id, entries, padded) = (journal.journal, &group.entries, group.padded_bytes());
+        if journal.lane == Lane::Durable || entries.len() + 2 > GATHERED_PARTS_MAX {
             let mut target = AlignedBuf::recycled(padded);
             let header = commit::encode(&mut target, id, follows, entries);
             let crc = if group.is_atomic {
@@ -57,21 +58,21 @@ impl Encoded {
     /// # Errors
     /// As write(2). ENOSPC only if the journal closes or is fenced meanwhile. It also fails if another program has
     /// unlinked the file, because no recovery would find the commit. The journal itself unlinks only files without needed commits.
-    pub async fn write(self, journal: Rc<Journal>, slot: Slot) -> io::Result<()> {
+    pub async fn write(self, io: Io, journal: Rc<JournalSettings>, slot: Slot) -> io::Result<()> {
         match self.write_once(&journal, &slot).await {
             Err(error) if is_no_space(&error) => {
-                Box::pin(self.write_when_there_is_room(&journal, &slot, error)).await?;
+                Box::pin(self.write_when_there_is_room(&io, &journal, &slot, error)).await?;
             }
             outcome => outcome?,
         }
         slot.file.check_linked()
     }
 
-    async fn write_once(&self, journal: &Journal, slot: &Slot) -> io::Result<()> {
+    async fn write_once(&self, journal: &JournalSettings, slot: &Slot) -> io::Result<()> {
         let (file, position) = (&slot.file, slot.position.get());
-        let disk = &journal.settings.disk_space;
+        let disk = &journal.disk_space;
         let parts = match self {
-            Encoded::Copied(bytes) if journal.lane() == Lane::Durable => {
+            Encoded::Copied(bytes) if journal.lane == Lane::Durable => {
                 return disk.timed_write(file.write_at(bytes.clone(), position, true)).await;
             }
             Encoded::Copied(bytes) => std::slice::from_ref(bytes),
@@ -82,29 +83,31 @@ impl Encoded {
 
     async fn write_when_there_is_room(
         &self,
-        journal: &Journal,
+        io: &Io,
+        journal: &JournalSettings,
         slot: &Slot,
         mut error: io::Error,
     ) -> io::Result<()> {
-        let _blocked = journal.settings.disk_space.block_commit();
-        let began = journal.io.now();
+        let _blocked = journal.disk_space.block_commit();
+        journal.queue().set_blocked(true);
+        let began = io.now();
         let outcome = loop {
-            if !is_no_space(&error) || journal.closing.get() || journal.failure().is_some() {
+            if !is_no_space(&error) || journal.seat.is_closing() || journal.seat.failure().is_some() {
                 // The commit fails, so the disk keeps counting as full.
-                journal.settings.disk_space.set_full(true);
+                journal.disk_space.set_full(true);
                 break Err(error);
             }
-            if journal.io.now().since(began) >= Duration::from_millis(COMMIT_TIMEOUT_MS) {
-                journal.stuck.replace(Some(IoFailure::new("commit to", &*slot.path, error)));
-                journal.work.notify_all();
+            if io.now().since(began) >= Duration::from_millis(COMMIT_TIMEOUT_MS) {
+                journal.queue().set_stuck(Some(IoFailure::new("commit to", &*slot.path, error)));
             }
-            journal.io.sleep(Duration::from_millis(JOURNAL_RETRY_MS)).await;
+            io.sleep(Duration::from_millis(JOURNAL_RETRY_MS)).await;
             match self.write_once(journal, slot).await {
                 Ok(()) => break Ok(()),
                 Err(again) => error = again,
             }
         };
-        journal.stuck.take();
+        journal.queue().set_stuck(None);
+        journal.queue().set_blocked(false);
         outcome
     }
 }

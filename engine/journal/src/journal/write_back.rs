@@ -9,13 +9,14 @@ use super::Journal;
 use crate::bounds::JOURNAL_WRITE_BACK_INTERVAL;
 
 impl Journal {
-    /// Writes new commits back at short intervals, until the future is dropped. Above `bytes_per_s` they are left to the kernel,
+    /// On the committer, writes new commits back at short intervals, until the future is dropped. Above `bytes_per_s` they are left to the kernel,
     /// which writes a page only once however often it was reused.
     pub async fn write_back_steadily(&self, io: &Io, bytes_per_s: u64) {
-        let mut last = (self.space.end(), self.committed_bytes(), io.now());
+        let Some(space) = &self.space else { return };
+        let mut last = (space.end(), self.committed_bytes(), io.now());
         loop {
             io.sleep(JOURNAL_WRITE_BACK_INTERVAL).await;
-            let now = (self.space.end(), self.committed_bytes(), io.now());
+            let now = (space.end(), self.committed_bytes(), io.now());
             let allowed = now.2.since(last.2).as_secs_f64() * bytes_per_s as f64;
             let is_light = (now.1 - last.1) as f64 <= allowed;
             if let (Some(from), Some(to), true) = (&last.0, &now.0, is_light) {

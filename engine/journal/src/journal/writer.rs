@@ -1,6 +1,6 @@
-//! The task that turns queued groups into commits: two writes in flight (one in the cached lane), acknowledged in order.
+//! The committer's task that turns queued groups into commits: two writes in flight (one in the cached lane), acknowledged in order.
 
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::io;
 use std::pin::pin;
 use std::rc::Rc;
@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use thalweg_engine_format::unit::Sequence;
 use thalweg_engine_io::error::IoFailure;
-use thalweg_engine_io::io::PAGE_BYTES;
+use thalweg_engine_io::reactor::Io;
 
-use super::appender::Journal;
-use super::commit::{self, CommitId, CommitLink};
+use super::appender::JournalSettings;
+use super::commit::{CommitId, CommitLink};
 use super::file::Lane;
 use super::group::Group;
-use super::space::Slot;
+use super::space::{Slot, Space};
 use super::window::{Ended, Window};
 use super::write::Encoded;
 use crate::bounds::{COMMIT_TIMEOUT_MS, COMMIT_YIELDS_BELOW_BYTES, COMMIT_YIELDS_MAX, EMPTY_COMMIT_AFTER_MS};
@@ -23,7 +23,9 @@ use crate::disk::DelayCause;
 
 /// The state of the writing task.
 pub(super) struct CommitWriter {
-    journal: Rc<Journal>,
+    io: Io,
+    settings: Rc<JournalSettings>,
+    space: Rc<Space>,
     window: Window,
     previous_crc: u32,
     /// The highest sequence up to which a durable commit records all commits as durable.
@@ -33,9 +35,11 @@ pub(super) struct CommitWriter {
 }
 
 impl CommitWriter {
-    pub fn new(journal: Rc<Journal>) -> CommitWriter {
+    pub fn new(io: &Io, settings: &Rc<JournalSettings>, space: &Rc<Space>) -> CommitWriter {
         CommitWriter {
-            journal,
+            io: io.clone(),
+            settings: Rc::clone(settings),
+            space: Rc::clone(space),
             window: Window::default(),
             previous_crc: 0,
             attested: Sequence::NONE,
@@ -43,35 +47,35 @@ impl CommitWriter {
         }
     }
 
-    /// Writes commits until the journal closes and all queued ones have ended.
-    pub async fn run(&mut self) {
+    /// Writes commits until all shards have closed the journal, and all queued ones have ended.
+    pub async fn run(mut self) {
         loop {
+            // This comes first: a shard may queue an entry right before it closes.
+            let is_closed = self.settings.seat.is_closing() && self.settings.seat.are_all_closed();
             self.let_more_arrive().await;
             self.start_commits().await;
             if !self.window.is_empty() {
                 self.progress().await;
-            } else if self.journal.queue.borrow().is_empty() {
-                if self.journal.closing.get() {
-                    break;
-                }
+            } else if !is_closed {
                 self.wait_for_work().await;
+            } else if self.is_attested() {
+                return self.settings.queue().finish();
+            } else {
+                self.settings.queue().push_empty();
             }
         }
-        self.attest().await;
     }
 
     /// Yields the CPU before a small commit, for as long as that adds batches to it. On a contended core, the
     /// shards and clients that would send them are waiting for this core.
     async fn let_more_arrive(&self) {
-        let io = &self.journal.io;
+        let io = &self.io;
         if !self.window.is_empty() || !io.driver().is_cpu_contended() {
             return;
         }
         let mut before = 0;
         for _ in 0..COMMIT_YIELDS_MAX {
-            let next =
-                self.journal.queue.borrow().front().map(|next| (next.entries.len(), padded_bytes(next)));
-            let Some((entries, bytes)) = next else { return };
+            let Some((entries, bytes)) = self.settings.queue().peek() else { return };
             if entries == before || bytes >= COMMIT_YIELDS_BELOW_BYTES {
                 return;
             }
@@ -86,63 +90,33 @@ impl CommitWriter {
     /// Starts the commits that are ready. It waits for journal space only with no commit in flight, because
     /// the checkpoint that frees space waits for those commits.
     async fn start_commits(&mut self) {
-        while self.journal.may_start() {
-            if let Some(failure) = self.journal.failure() {
-                if !self.window.is_empty() {
-                    return;
-                }
-                let Some(group) = self.pop() else { return };
-                group.finish(Err(failure));
-                continue;
-            }
-            let Some((sequence, bytes)) = self.next_bytes() else { return };
-            match self.journal.space.take_now(bytes, sequence) {
-                Some(slot) => self.start_next(slot),
-                None if self.window.is_empty() => self.start_when_there_is_room(bytes, sequence).await,
-                None => return,
+        while let Some(group) = self.settings.queue().take_next() {
+            let has_failed = self.settings.seat.failure().is_some();
+            let slot = (!has_failed).then(|| self.space.take_now(group.padded_bytes(), group.sequence));
+            match slot.flatten() {
+                Some(slot) => self.start(group, slot),
+                None if !self.window.is_empty() => return self.settings.queue().put_back(group),
+                None if has_failed => self.settings.queue().end(group, false),
+                None => self.start_when_there_is_room(group).await,
             }
         }
     }
 
-    /// Sequence of the next group, and its bytes in the journal.
-    fn next_bytes(&self) -> Option<(Sequence, usize)> {
-        let queue = self.journal.queue.borrow();
-        let next = queue.front()?;
-        Some((next.sequence, padded_bytes(next)))
-    }
-
-    fn pop(&self) -> Option<Group> {
-        self.journal.queue.borrow_mut().pop_front()
-    }
-
-    fn start_next(&mut self, slot: Slot) {
-        if let Some(group) = self.pop() {
-            self.start(group, slot);
-        }
-    }
-
-    /// Dequeues the next group and waits for its space. A group that stayed in the queue could outgrow that space.
-    async fn start_when_there_is_room(&mut self, bytes: usize, sequence: Sequence) {
-        let Some(group) = self.pop() else { return };
-        let journal = Rc::clone(&self.journal);
-        let delays = journal.settings.disk_space.delays();
-        let mut place = pin!(delays.wait(DelayCause::JournalSpace, journal.space.take(bytes, sequence)));
+    async fn start_when_there_is_room(&mut self, group: Group) {
+        let (settings, space) = (Rc::clone(&self.settings), Rc::clone(&self.space));
+        let place = space.take(group.padded_bytes(), group.sequence);
+        let mut place = pin!(settings.disk_space.delays().wait(DelayCause::JournalSpace, place));
         let slot = loop {
             let timeout = Duration::from_millis(COMMIT_TIMEOUT_MS);
-            match journal.io.timeout(timeout, place.as_mut()).await {
+            match self.io.timeout(timeout, place.as_mut()).await {
                 Ok(slot) => break slot,
                 // Shutdown must not hang. It is unclean then, and the acknowledged records are recovered from
                 // the journal.
-                Err(_) if journal.closing.get() => break Err(self.no_space_error()),
-                Err(_) => {
-                    let failure = self.no_space_error();
-                    group.time_out(&failure);
-                    journal.queue.borrow().iter().for_each(|queued| queued.time_out(&failure));
-                    journal.stuck.replace(Some(failure));
-                }
+                Err(_) if settings.seat.is_closing() => break Err(self.no_space_error()),
+                Err(_) => settings.queue().set_stuck(Some(self.no_space_error())),
             }
         };
-        journal.stuck.take();
+        settings.queue().set_stuck(None);
         match slot {
             Ok(slot) => self.start(group, slot),
             Err(failure) => {
@@ -157,15 +131,15 @@ impl CommitWriter {
             "timed out waiting for journal space. Either the disk is full, or flushes lag by journal.bytes";
         IoFailure::new(
             "write the journal in",
-            self.journal.dir(),
+            &self.settings.dir,
             io::Error::new(io::ErrorKind::StorageFull, what),
         )
     }
 
     fn start(&mut self, group: Group, slot: Slot) {
-        let journal = &self.journal;
-        let id = CommitId { generation: journal.settings.generation, sequence: group.sequence.get() };
-        let durable_sequence = journal.committed_sequence.get();
+        let settings = &self.settings;
+        let id = CommitId { generation: settings.generation, sequence: group.sequence.get() };
+        let durable_sequence = settings.queue().committed();
         let previous = self.window.groups().last().map_or(durable_sequence, |last| last.sequence);
         assert_eq!(group.sequence, previous.next(), "commits are written out of order");
         assert!(
@@ -174,29 +148,26 @@ impl CommitWriter {
         );
         let follows =
             CommitLink { id, previous_crc: self.previous_crc, durable_sequence: durable_sequence.get() };
-        let (encoded, crc) = Encoded::new(journal, follows, &group, padded_bytes(&group));
+        let (encoded, crc) = Encoded::new(settings, follows, &group);
         self.previous_crc = crc;
         let path = Rc::clone(&slot.path);
-        self.window.push(group, durable_sequence, path, encoded.write(Rc::clone(journal), slot));
-        journal.in_flight.set(self.window.len());
+        self.window.push(
+            group,
+            durable_sequence,
+            path,
+            encoded.write(self.io.clone(), Rc::clone(settings), slot),
+        );
     }
 
     /// Waits until a commit has ended, or another may be started.
     async fn progress(&mut self) {
-        let mut work = pin!(self.journal.work.notified());
-        let window = &mut self.window;
+        let (window, work) = (&mut self.window, &self.settings.queue().work);
         let ended = poll_fn(|cx| match window.poll_oldest(cx) {
             Poll::Ready(ended) => Poll::Ready(Some(ended)),
-            Poll::Pending => work.as_mut().poll(cx).map(|()| None),
+            Poll::Pending => work.poll_wait(cx).map(|()| None),
         });
         if let Some(ended) = ended.await {
-            self.journal.in_flight.set(self.window.len());
             self.finish(ended);
-        } else if let Some(failure) = self.journal.stuck() {
-            self.window
-                .groups()
-                .chain(self.journal.queue.borrow().iter())
-                .for_each(|group| group.time_out(&failure));
         }
     }
 
@@ -204,54 +175,55 @@ impl CommitWriter {
     /// written, even if it was already in flight.
     fn finish(&mut self, ended: Ended) {
         let Ended { group, durable_sequence, outcome } = ended;
-        let outcome = self.journal.failure().map_or(outcome, Err);
+        let outcome = self.settings.seat.failure().map_or(outcome, Err);
         match &outcome {
             Ok(()) => {
-                let previous = self.journal.committed_sequence.replace(group.sequence);
-                assert_eq!(group.sequence, previous.next(), "commits are acknowledged out of order");
                 self.attested = self.attested.max(durable_sequence);
                 if !group.entries.is_empty() {
                     self.last_with_batches = group.sequence;
                 }
             }
-            Err(failure) => self.journal.fail(failure),
+            Err(failure) => self.fail(failure),
         }
-        group.finish(outcome);
+        self.settings.queue().end(group, outcome.is_ok());
     }
 
-    /// Waits for work. If none arrives soon, it writes an empty commit to record that the last ones are durable.
-    async fn wait_for_work(&mut self) {
-        let work = self.journal.work.notified();
+    fn fail(&self, failure: &IoFailure) {
+        self.settings.has_failed.set();
+        if self.settings.seat.fence(failure) {
+            tracing::error!(
+                event = "journal_failed",
+                "Log directory {} rejects writes after a journal I/O error: {failure}. {} and restart the broker",
+                self.settings.dir.display(),
+                failure.remedy()
+            );
+        }
+    }
+
+    /// Waits for work. If none arrives soon, it queues an empty commit to record that the last ones are durable.
+    async fn wait_for_work(&self) {
+        let queue = self.settings.queue();
         if self.is_attested() {
-            work.await;
-        } else if self.journal.io.timeout(Duration::from_millis(EMPTY_COMMIT_AFTER_MS), work).await.is_err() {
-            self.attest().await;
+            queue.work.wait().await;
+        } else if self
+            .io
+            .timeout(Duration::from_millis(EMPTY_COMMIT_AFTER_MS), queue.work.wait())
+            .await
+            .is_err()
+        {
+            return queue.push_empty();
+        }
+        if self.settings.seat.sharers() > 1 && queue.peek().is_some() {
+            // The request that has brought the first entry reaches the other shards at the end of this turn. Their entries
+            // would need a second commit.
+            self.io.yield_now().await;
         }
     }
 
     /// Whether no empty commit is needed. The cached lane never needs one, because it promises nothing about
     /// a power loss.
     fn is_attested(&self) -> bool {
-        let needs_none = self.journal.lane() == Lane::Cached;
-        needs_none || self.attested >= self.last_with_batches || self.journal.failure.borrow().is_some()
+        let needs_none = self.settings.lane == Lane::Cached;
+        needs_none || self.attested >= self.last_with_batches || self.settings.seat.failure().is_some()
     }
-
-    /// Writes an empty commit, which records that all earlier commits are durable. No commit may be queued or
-    /// in flight.
-    async fn attest(&mut self) {
-        if self.is_attested() {
-            return;
-        }
-        let group = self.journal.new_group();
-        self.journal.queue.borrow_mut().push_front(group);
-        self.start_commits().await;
-        while !self.window.is_empty() {
-            self.progress().await;
-        }
-    }
-}
-
-/// Bytes of a group's commit on disk.
-fn padded_bytes(group: &Group) -> usize {
-    commit::used_bytes(group.entries.len(), group.payload_bytes).next_multiple_of(PAGE_BYTES)
 }

@@ -25,9 +25,14 @@ impl CheckpointPace {
     }
 
     pub fn note_checkpoint(&self, bytes: usize, now: Monotonic) {
-        self.bytes.set(bytes as u64);
+        self.note_size(bytes);
         self.taken_at.set(now);
         self.appended_bytes.set(0);
+    }
+
+    /// Records the size of a checkpoint that may have nothing new from this shard.
+    pub fn note_size(&self, bytes: usize) {
+        self.bytes.set(bytes as u64);
     }
 
     /// The size of the last checkpoint.

@@ -1,6 +1,6 @@
-//! A shard takes disk space in a log directory only once it has a partition there.
+//! A journal that no other shard shares takes disk space in a log directory only once its shard has a partition there.
 //!
-//! Until then it has no journal file, and a small reserve file. The journal file is complete before the partition accepts its first
+//! Until then the shard has no journal file, and a small reserve file. The journal file is complete before the partition accepts its first
 //! append, so a later shortage of space or descriptors does not stop commits.
 
 use std::rc::Rc;
@@ -23,8 +23,8 @@ impl Volume {
             let (volume, (sender, prepared)) = (Rc::clone(self), oneshot());
             let prepare = async move {
                 sender.send(volume.journal(Lane::Durable).prepare().await);
-                // The checkpoint task enlarges the reserve file.
-                volume.checkpoints.wanted.notify_one();
+                // That task enlarges the reserve file.
+                volume.seat.wake_checkpoint_writer();
             };
             self.io.spawn("journal open", prepare).detach();
             prepared

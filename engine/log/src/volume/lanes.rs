@@ -1,4 +1,4 @@
-//! A volume's two journals. The durable one is open from the start, except in recovery. The cached one is opened at most once, on
+//! A volume's handles of the two journals. The durable one is open from the start, except in recovery. The cached one is opened at most once, on
 //! its first use.
 
 use std::cell::{Cell, OnceCell};
@@ -39,7 +39,7 @@ impl Volume {
 
     async fn open_journal(&self, lane: Lane, first_file: FirstFile) -> Result<Rc<Journal>, IoFailure> {
         let mut files = self.seed.journal_files.clone();
-        files.retain(|file| file.shard == self.shard && file.lane == lane);
+        files.retain(|file| file.shard == self.seat.number() && file.lane == lane);
         let (bytes_max, checkpoint_wanted) = match lane {
             Lane::Durable => (self.limits.journal_bytes, &self.checkpoints.wanted),
             Lane::Cached => (self.cached_journal_bytes_max(), &self.lanes.cached_filled),
@@ -47,7 +47,7 @@ impl Volume {
         let settings = JournalSettings {
             dir: self.seed.dir.clone(),
             journal: self.seed.journal,
-            shard: self.shard,
+            seat: Rc::clone(&self.seat),
             lane,
             generation: self.seed.generation,
             bytes_max,
@@ -55,15 +55,26 @@ impl Volume {
             disk_space: Rc::clone(&self.disk_space),
             has_failed: self.seed.has_failed.clone(),
         };
-        Journal::open_with(&self.io, settings, &files, first_file).await
+        Journal::open(&self.io, settings, &files, first_file).await
     }
 
     fn cached_journal_bytes_max(&self) -> u64 {
-        let share = self.limits.write_behind_bytes / CACHED_JOURNAL_SHARE;
+        let share = self.shared_write_behind_bytes() / CACHED_JOURNAL_SHARE;
         share.min(self.limits.journal_bytes).min(CACHED_JOURNAL_BYTES_MAX)
     }
 
-    /// The cached journal, if anything uses it.
+    /// The limit on dirty bytes of all shards that share the journals.
+    pub(super) fn shared_write_behind_bytes(&self) -> u64 {
+        self.limits.write_behind_bytes.saturating_mul(self.seat.sharers() as u64)
+    }
+
+    /// On the committer, opens the cached journal once another shard needs it.
+    pub async fn open_cached_when_wanted(self: Rc<Self>) {
+        self.seat.cached_journal_wanted().await;
+        self.open_cached_in_background();
+    }
+
+    /// The cached journal, if this shard has opened it.
     pub fn cached_journal(&self) -> Option<&Rc<Journal>> {
         self.lanes.cached.get()
     }
@@ -122,15 +133,7 @@ impl Volume {
         self.lanes.durable.get().into_iter().chain(self.lanes.cached.get())
     }
 
-    /// Records the size of a checkpoint, and lets the journal grow so that a large one is rare under load too.
-    pub fn note_checkpoint_size(&self, bytes: usize) {
-        self.checkpoints.pace.note_checkpoint(bytes, self.io.cached_now());
-        if let Some(journal) = self.lanes.durable.get() {
-            journal.hold_between_checkpoints(self.checkpoints.pace.interval_bytes());
-        }
-    }
-
-    /// Whether half of the durable journal is in use, so that its oldest records should be flushed to segments now.
+    /// Whether half of the durable journal is in use, so that this shard should flush its oldest records to segments now.
     pub fn needs_flush(&self) -> bool {
         self.lanes.durable.get().is_some_and(|journal| journal.needs_flush())
     }
@@ -139,7 +142,7 @@ impl Volume {
     /// requests them until the journal is nearly full.
     pub fn needs_checkpoint(&self) -> bool {
         let needs = |journal: &Rc<Journal>| {
-            if journal.is_swept() { journal.is_nearly_full() } else { journal.needs_flush() }
+            journal.needs_flush() && (!journal.is_swept() || journal.is_nearly_full())
         };
         self.lanes.durable.get().is_some_and(needs)
     }

@@ -1,8 +1,9 @@
-//! A volume is a shard's part of one log directory: its journals, its open files, the disk's free space, and
+//! A volume is a shard's part of one log directory: its seat in the journals, its open files, the disk's free space, and
 //! its failure state.
 //!
 //! A failed sync fences the volume, and so does a file that another program has taken away: no append to it is
-//! acknowledged after that, but reads continue. Other volumes of the shard are not affected.
+//! acknowledged after that, but reads continue. That holds for all shards that share its journals. Other log directories are not
+//! affected.
 
 mod checkpoint_pace;
 mod checkpoints;
@@ -51,7 +52,7 @@ pub use thalweg_engine_journal::disk::SegmentFiles;
 use thalweg_engine_journal::disk::{
     Claim, Discarder, DiskSpace, FailedMark, OfflineLinks, ProducerActivity, ReserveFile, WriteBehind,
 };
-use thalweg_engine_journal::journal::{FirstFile, JournalFileId};
+use thalweg_engine_journal::journal::{FirstFile, JournalFileId, Seat};
 pub(crate) use unshare::copy_window;
 use uuid::Uuid;
 
@@ -101,7 +102,7 @@ pub fn open_segments_max(io: &Io, sharers: usize) -> usize {
 pub struct Volume {
     io: Io,
     seed: VolumeSeed,
-    shard: ShardId,
+    pub seat: Rc<Seat>,
     limits: VolumeLimits,
     pub lanes: Lanes,
     /// Limits the bytes that are submitted and not yet committed.
@@ -142,7 +143,8 @@ pub struct Volume {
     reserve_file: ReserveFile,
     /// Whether segments are closed without the files that can be rebuilt, because recovery may need the last inodes.
     pub(crate) saves_inodes: Cell<bool>,
-    failure: RefCell<Option<IoFailure>>,
+    /// Whether a failure on this shard has been logged.
+    is_fenced: Cell<bool>,
     /// New partitions that were placed here and have no directory yet.
     pub reserved_logs: Cell<usize>,
     /// Logs with full chunks to write.
@@ -155,28 +157,19 @@ pub struct Volume {
 }
 
 impl Volume {
-    /// Opens the shard's journal in the directory.
+    /// Opens the durable journal in the directory.
     ///
     /// # Errors
     /// If the journal's first file cannot be created.
     pub async fn open(
         io: &Io,
         seed: VolumeSeed,
-        shard: ShardId,
-        limits: VolumeLimits,
-    ) -> Result<Rc<Volume>, IoFailure> {
-        Volume::open_with(io, seed, shard, limits, FirstFile::Now).await
-    }
-
-    pub async fn open_with(
-        io: &Io,
-        seed: VolumeSeed,
-        shard: ShardId,
+        seat: Seat,
         limits: VolumeLimits,
         first_file: FirstFile,
     ) -> Result<Rc<Volume>, IoFailure> {
         let paced = Some(Semaphore::new(SEGMENT_WRITES_PACED));
-        let volume = Volume::new(io, seed, shard, limits, (SEGMENT_WRITES_BYTES_MAX, paced));
+        let volume = Volume::new(io, seed, seat, limits, (SEGMENT_WRITES_BYTES_MAX, paced));
         volume.disk_space.refresh();
         volume.open_durable(first_file).await?;
         Ok(volume)
@@ -202,7 +195,8 @@ impl Volume {
             shared_syncs: SharedSyncs::Never,
             open_segments,
         };
-        let volume = Volume::new(io, seed, ShardId(0), limits, (RECOVERY_LOGS_MAX * CHUNK_BYTES_MAX, None));
+        let seat = Seat::alone(ShardId(0));
+        let volume = Volume::new(io, seed, seat, limits, (RECOVERY_LOGS_MAX * CHUNK_BYTES_MAX, None));
         volume.saves_inodes.set(io.driver().free_inodes(volume.dir()).is_some_and(|free| free < INODES_LOW));
         volume
     }
@@ -210,7 +204,7 @@ impl Volume {
     fn new(
         io: &Io,
         seed: VolumeSeed,
-        shard: ShardId,
+        seat: Seat,
         limits: VolumeLimits,
         (writes_bytes_max, paced_writes): (usize, Option<Semaphore>),
     ) -> Rc<Volume> {
@@ -219,7 +213,6 @@ impl Volume {
         let room = Rc::new(DiskSpace::with_ledger(io, &seed.dir, seed.has_failed.ledgers.of_device(device)));
         Rc::new(Volume {
             io: io.clone(),
-            shard,
             limits,
             lanes: Lanes::default(),
             admission: Semaphore::new(UNCOMMITTED_BYTES_MAX),
@@ -244,14 +237,15 @@ impl Volume {
             disk_space: room,
             device,
             other_disks: OtherDisks::default(),
-            reserve_file: ReserveFile::new(io, &seed.dir, shard),
+            reserve_file: ReserveFile::new(io, &seed.dir, seat.number()),
             saves_inodes: Cell::new(false),
-            failure: RefCell::new(None),
+            is_fenced: Cell::new(false),
             reserved_logs: Cell::new(0),
             backlog: FlushQueue::default(),
             deferred: FlushQueue::default(),
             checkpoints: Checkpoints::new(),
             has_outside_readers: Cell::new(false),
+            seat: Rc::new(seat),
             seed,
         })
     }
@@ -270,10 +264,6 @@ impl Volume {
         &self.seed.dir
     }
 
-    pub fn shard(&self) -> ShardId {
-        self.shard
-    }
-
     pub fn generation(&self) -> u64 {
         self.seed.generation
     }
@@ -283,14 +273,15 @@ impl Volume {
     }
 
     /// The failure that has fenced this volume, if any.
+    #[inline]
     pub fn failure(&self) -> Option<IoFailure> {
-        self.failure.borrow().clone().or_else(|| self.journals().find_map(|journal| journal.failure()))
+        self.seat.failure()
     }
 
     /// Stops all acknowledgements, because after a failed sync it is unknown which data is on disk.
     pub fn fence(&self, failure: IoFailure) {
         self.seed.has_failed.set();
-        if self.failure.borrow().is_none() {
+        if !self.is_fenced.replace(true) {
             tracing::error!(
                 event = "volume_failed",
                 "Log directory {} rejects writes after an I/O error: {failure}. {} and restart the broker",
@@ -298,14 +289,11 @@ impl Volume {
                 failure.remedy()
             );
         }
-        for journal in self.journals() {
-            journal.fence(&failure);
-        }
-        self.failure.borrow_mut().get_or_insert(failure);
+        self.seat.fence(&failure);
     }
 
-    /// Frees space for a checkpoint of `bytes` on a full disk. Returns whether anything was freed.
-    pub async fn make_room(&self, bytes: usize) -> bool {
+    /// On the committer, frees space for a checkpoint of `bytes` on a full disk. Returns whether anything was freed.
+    async fn make_room(&self, bytes: usize) -> bool {
         if self.reserve_file.release(bytes as u64).await {
             return true;
         }
@@ -363,7 +351,7 @@ impl Volume {
     }
 
     /// Whether new partitions may be placed here. That ends once any shard has seen the directory fail,
-    /// although this shard's existing partitions continue for as long as their I/O succeeds.
+    /// although the partitions in other journals continue for as long as their I/O succeeds.
     pub fn takes_new_logs(&self) -> bool {
         self.failure().is_none() && !self.seed.has_failed.is_set()
     }
@@ -461,7 +449,7 @@ impl Volume {
         self.core_use.sample(&self.io);
         let Some(journal) = self.cached_journal().filter(|journal| journal.is_nearly_full()) else { return };
         if !self.core_use.is_busy() && !self.write_behind.is_exhausted() {
-            let share = self.limits.write_behind_bytes / JOURNAL_OVERFLOW_SHARE;
+            let share = self.shared_write_behind_bytes() / JOURNAL_OVERFLOW_SHARE;
             journal.allow_overflow(share.min(self.limits.journal_bytes));
         }
     }

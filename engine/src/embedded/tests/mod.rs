@@ -54,7 +54,7 @@ impl Machine {
             let recovery = RecoveryOptions {
                 dirs: settings.dirs.clone(),
                 failed_dirs: Vec::new(),
-                shards: 1,
+                journals: 1,
                 options: Arc::new(settings.default_log_options.clone()),
                 memory_bytes_max: 1 << 20,
             };

@@ -141,7 +141,7 @@ impl Storage {
 
     fn write_journal_back(&self, volume: &Volume) -> impl Future<Output = ()> + use<> {
         let (io, journal) = (self.io.clone(), volume.cached_journal().cloned());
-        let bytes_per_s = JOURNAL_WRITE_BACK_BYTES_PER_S / u64::from(self.shards);
+        let bytes_per_s = JOURNAL_WRITE_BACK_BYTES_PER_S / u64::from(self.journals);
         async move {
             if let Some(journal) = journal {
                 journal.write_back_steadily(&io, bytes_per_s).await;

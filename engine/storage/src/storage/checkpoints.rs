@@ -1,4 +1,4 @@
-//! Writes a volume's running checkpoint, which frees its journals.
+//! Prepares a volume's part of the running checkpoint, which frees the journals. The committer [writes the file](super::checkpoint_file).
 //!
 //! Invariants: one runs at a time for each volume. It records only synced positions, and a commit is released only after a durable
 //! checkpoint has ceased to need it. None follows a failed sync or a clean shutdown.
@@ -7,16 +7,13 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use thalweg_engine_format::checkpoint;
-use thalweg_engine_format::checkpoint::Checkpoint;
+use thalweg_engine_format::checkpoint::{Checkpoint, Encoder};
 use thalweg_engine_format::state::LogPosition;
 use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::IoFailure;
 use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_journal::bounds::CHECKPOINT_EVERY_MS;
-use thalweg_engine_journal::journal::Lane;
-use thalweg_engine_journal::remote_part;
+use thalweg_engine_journal::journal::{Lane, Part, Written};
 use thalweg_engine_log::log::{Checkpointed, Log, resume_after_spill, spill_unflushed, unlink_all};
 use thalweg_engine_log::volume::Volume;
 
@@ -51,9 +48,6 @@ impl Storage {
         let (mut failing_since, mut has_failed) = (None, false);
         // Keep running until a shutdown is complete, because it may have to wait for journal space too.
         while !volume.checkpoints.closed.get() {
-            if !self.closing.get() {
-                volume.allocate_reserve_file().await;
-            }
             let wanted = volume.checkpoints.wanted.notified();
             let every = Duration::from_millis(CHECKPOINT_EVERY_MS);
             let is_early = self.io.timeout(every, wanted).await.is_ok();
@@ -124,11 +118,16 @@ impl Storage {
             }
             volume.checkpoints.sync_wanted.set(false);
             let is_stale = volume.checkpoints.stale.get() || volume.checkpoints.has_synced_logs.get();
-            let has_news = !dirty.is_empty() || is_stale || volume.needs_flush();
+            let has_news = !dirty.is_empty()
+                || is_stale
+                || volume.needs_flush()
+                || volume.has_expired_tombstones()
+                || volume.seat.holds_others_back();
             if !(has_news || clean) || volume.checkpoints.closed.get() {
                 return Ok(());
             }
             volume.checkpoints.stale.set(true);
+            let preparing = volume.seat.prepare_part();
             let began = volume.journals().map(|journal| journal.committed_bytes()).collect::<Vec<_>>();
             let (reached, failed) = self.settle(dirty).await;
             self.in_turns(reached, |(log, position)| log.note_synced(position)).await;
@@ -140,22 +139,15 @@ impl Storage {
             self.spill_failed_logs(volume, &failed).await;
             let number = volume.checkpoints.begin();
             // List the logs again: one that was created meanwhile has commits that must not be released.
-            let (bytes, needed, synced) = self.snapshot(volume, &self.logs_of(volume), clean).await;
-            volume.note_checkpoint_size(bytes.len());
-            // A checkpoint that is not beside the journal's files must not free them.
-            volume.fence_if_gone().await;
+            let (entries, own, synced) = self.snapshot(volume, &self.logs_of(volume), clean).await;
             if let Some(failure) = volume.failure() {
                 // After a failed sync the state of the segments is unknown, so the journal must keep its copy.
                 return Err(failure);
             }
-            if checkpoint::has_remote_parts(&bytes) {
-                remote_part::mark(&self.io, volume.dir())
-                    .await
-                    .inspect_err(|_| volume.checkpoints.stale.set(true))?;
-            }
-            let path = volume.dir().join(checkpoint::running_name(self.shard.0));
-            let written = volume.replace_checkpoint(&path, Bytes::from(bytes)).await;
-            written.inspect_err(|_| volume.checkpoints.stale.set(true))?;
+            let part = Part { entries, is_clean: clean, needed: own, began_bytes: began[0] };
+            let written = preparing.hand_in(part).await.inspect_err(|_| volume.checkpoints.stale.set(true));
+            let Written { needed, bytes } = written?;
+            volume.checkpoints.pace.note_checkpoint(bytes, self.io.cached_now());
             volume.checkpoints.closed.set(clean);
             self.in_turns(&synced, |(log, checkpointed)| log.note_checkpointed(*checkpointed)).await;
             self.removals.borrow_mut().checkpointed(volume, needed);
@@ -163,7 +155,7 @@ impl Storage {
             for (place, journal) in volume.journals().enumerate() {
                 // A journal that was opened meanwhile started at 0 bytes.
                 let began = began.get(place).copied().unwrap_or_default();
-                journal.release(needed[journal.lane().index()], began);
+                journal.release(own[journal.lane().index()], began);
             }
             for (done, (log, checkpointed)) in (1..).zip(synced) {
                 resume_after_spill(&log, checkpointed.synced.end()).await;
@@ -240,10 +232,17 @@ impl Storage {
 
     /// An unclean checkpoint of this run on `volume`, without partitions.
     pub(super) fn checkpoint_head(&self, volume: &Volume) -> Checkpoint {
-        Checkpoint::empty(volume.journal_id(), volume.generation(), self.shards, self.leader_epoch)
+        Checkpoint::empty(volume.journal_id(), volume.generation(), self.journals, self.leader_epoch)
     }
 
-    /// Encodes a checkpoint. Also returns the first journal sequences that it needs, and each log's entry.
+    /// Hands in the logs as recovery has left them, if other shards may write a checkpoint before this one does.
+    pub(super) async fn hand_in_first_parts(&self) {
+        for volume in self.volumes.iter().filter(|volume| volume.seat.sharers() > 1) {
+            volume.seat.hand_in_first(self.snapshot(volume, &self.logs_of(volume), false).await.0);
+        }
+    }
+
+    /// Encodes this shard's part of a checkpoint. Also returns the first journal sequences that it needs, and each log's entry.
     /// It may yield between logs, because a batch that is appended meanwhile belongs to a commit after those
     /// that were complete at the start.
     async fn snapshot(
@@ -251,13 +250,13 @@ impl Storage {
         volume: &Rc<Volume>,
         logs: &[Rc<Log>],
         clean: bool,
-    ) -> (Vec<u8>, [u64; 2], Vec<(Rc<Log>, Checkpointed)>) {
+    ) -> (Encoder, [u64; 2], Vec<(Rc<Log>, Checkpointed)>) {
         let mut needed = [0, 0];
         for journal in volume.journals() {
             needed[journal.lane().index()] = journal.committed_sequence() + 1;
         }
         let head = Checkpoint { clean, needed, ..self.checkpoint_head(volume) };
-        let mut encoder = checkpoint::Encoder::new(&head);
+        let mut encoder = Encoder::new(&head);
         self.removals.borrow().declared_on(volume).iter().for_each(|empty| encoder.push(empty));
         let mut synced = Vec::with_capacity(logs.len());
         let mut logs = logs.iter().peekable();
@@ -291,6 +290,6 @@ impl Storage {
             }
             self.io.yield_in_background().await;
         }
-        (encoder.finish(needed), needed, synced)
+        (encoder, needed, synced)
     }
 }

@@ -41,6 +41,12 @@ impl Storage {
                 self.io.spawn("segment writer", write_backlog(Rc::clone(volume))).detach();
             }
             self.io.spawn("checkpoint", Rc::clone(self).checkpoint_periodically(Rc::clone(volume))).detach();
+            if volume.seat.is_committer() {
+                self.io
+                    .spawn("checkpoint file", Rc::clone(self).write_checkpoint_files(Rc::clone(volume)))
+                    .detach();
+                self.io.spawn("journal open", Rc::clone(volume).open_cached_when_wanted()).detach();
+            }
             self.io
                 .spawn("index spill", Rc::clone(self).spill_indexes_when_asked(Rc::clone(volume)))
                 .detach();
@@ -70,6 +76,10 @@ impl Storage {
             volume.refresh_disk_space();
             if volume.disk_space.has_regained_space() {
                 // Only a successful flush ends the refusal of appends.
+                volume.request_checkpoint();
+            }
+            if volume.seat.take_part_request() {
+                volume.checkpoints.sync_wanted.set(true);
                 volume.request_checkpoint();
             }
             if volume.needs_checkpoint() {

@@ -3,6 +3,7 @@
 //! One shard owns a `Storage`; other shards reach it through cross-shard calls.
 
 mod cached;
+mod checkpoint_file;
 mod checkpoints;
 mod clean_stop;
 mod compaction;
@@ -33,7 +34,7 @@ use thalweg_engine_io::error::{AppendError, IoFailure};
 use thalweg_engine_io::id::{PartitionId, ShardId};
 use thalweg_engine_io::reactor::Io;
 use thalweg_engine_io::reactor::sync::Semaphore;
-use thalweg_engine_journal::journal::FirstFile;
+use thalweg_engine_journal::journal::{FirstFile, Seat};
 use thalweg_engine_log::log::{ColdReader, ColdTotals, Log, ProducerBudget, TailCache};
 use thalweg_engine_log::volume::{SharedSyncs, Volume, VolumeLimits, VolumeSeed, open_segments_max};
 
@@ -41,12 +42,14 @@ use crate::bounds::OTHER_FILES_SHARE;
 use crate::clean::CleanerOptions;
 
 /// The recovered state and settings from which a shard's storage is opened.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct StorageSeed {
     pub shard: ShardId,
     pub shards: u16,
+    /// The number of commit streams in each log directory.
+    pub journals: u16,
     pub leader_epoch: i32,
-    pub volumes: Vec<VolumeSeed>,
+    pub volumes: Vec<(VolumeSeed, Seat)>,
     /// This shard's partitions.
     pub logs: Vec<LogSeed>,
     /// The interrupted moves: each partition and its target log directory.
@@ -75,6 +78,7 @@ pub struct Storage {
     io: Io,
     shard: ShardId,
     shards: u16,
+    journals: u16,
     leader_epoch: i32,
     in_cluster: bool,
     volumes: Vec<Rc<Volume>>,
@@ -126,15 +130,16 @@ impl Storage {
     pub async fn open_with(
         first_file: FirstFile,
         io: &Io,
-        seed: StorageSeed,
+        mut seed: StorageSeed,
     ) -> Result<Rc<Storage>, IoFailure> {
-        let volumes = open_volumes(io, &seed, first_file).await?;
+        let volumes = open_volumes(io, &mut seed, first_file).await?;
         let cold =
             ColdReader::new(io, seed.cache_bytes / 2, crate::bounds::COLD_READS_MAX, seed.cold_read_rate);
         let storage = Rc::new(Storage {
             io: io.clone(),
             shard: seed.shard,
             shards: seed.shards,
+            journals: seed.journals,
             leader_epoch: seed.leader_epoch,
             in_cluster: seed.in_cluster,
             cold,
@@ -175,6 +180,7 @@ impl Storage {
                 log.await_role();
             }
         }
+        storage.hand_in_first_parts().await;
         storage.start_writers();
         Ok(storage)
     }
@@ -272,7 +278,7 @@ impl Storage {
 /// Opens the shard's volume in each log directory. A directory whose journal cannot be opened is skipped.
 async fn open_volumes(
     io: &Io,
-    seed: &StorageSeed,
+    seed: &mut StorageSeed,
     first_file: FirstFile,
 ) -> Result<Vec<Rc<Volume>>, IoFailure> {
     let (mut volumes, mut last) = (Vec::new(), None);
@@ -283,12 +289,12 @@ async fn open_volumes(
         shared_syncs: seed.shared_syncs,
         open_segments: open_segments_max(io, usize::from(seed.shards) * seed.volumes.len()),
     };
-    for volume in &seed.volumes {
+    for (volume, seat) in std::mem::take(&mut seed.volumes) {
         // Shard 0 always creates its journal file at startup, to test that the directory is writable.
         let is_here = |log: &LogSeed| log.directory.parent() == Some(&volume.dir);
-        let is_used = seed.shard.0 == 0 || seed.logs.iter().any(is_here);
+        let is_used = seed.shard.0 == 0 || seat.sharers() > 1 || seed.logs.iter().any(is_here);
         let first_file = if is_used { first_file } else { FirstFile::Deferred };
-        let opened = Volume::open_with(io, volume.clone(), seed.shard, limits, first_file).await;
+        let opened = Volume::open(io, volume.clone(), seat, limits, first_file).await;
         match opened {
             Ok(volume) => volumes.push(volume),
             Err(failure) => {

@@ -10,6 +10,7 @@ use thalweg_engine_io::error::{IoFailure, StorageError};
 use thalweg_engine_io::id::PartitionId;
 use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_io::small_file::{ensure_dir, sync};
+use thalweg_engine_journal::bounds::CHECKPOINT_EVERY_MS;
 use thalweg_engine_journal::disk::purge;
 use thalweg_engine_log::bounds::RELOCATION_SWITCH_TIMEOUT_MS;
 use thalweg_engine_log::log::relocation::{Copy, Relocation, RelocationError};
@@ -17,7 +18,8 @@ use thalweg_engine_log::log::{Goal, Log, cut_over};
 use thalweg_engine_log::volume::Volume;
 
 use super::Storage;
-use crate::bounds::RELOCATION_LAG_BYTES;
+use crate::bounds::{OLD_ENTRIES_POLL_INTERVAL, RELOCATION_LAG_BYTES};
+use crate::canary::Canary;
 use crate::partition_mark::{mark_with_id, unmark};
 
 const SWITCH_TIMEOUT: Duration = Duration::from_millis(RELOCATION_SWITCH_TIMEOUT_MS);
@@ -175,21 +177,29 @@ impl Storage {
         self.placement_changed();
     }
 
-    /// During a sweep, the target's journal may still have entries from an earlier stay of the log, which recovery would replay
-    /// on the copy. A checkpoint that syncs all logs releases them.
+    /// The target's journal may still have entries from an earlier stay of the log, which recovery would replay on the copy. They are
+    /// released once all shards that share the journal have synced their logs.
     async fn release_old_entries(
         &self,
         log: &Rc<Log>,
         relocation: &Relocation,
     ) -> Result<(), RelocationError> {
-        if !relocation.target.journals().any(|journal| journal.is_swept()) {
-            return Ok(());
-        }
-        let mut checkpointed = std::pin::pin!(relocation.target.try_checkpointed());
+        let target = &relocation.target;
+        let mut released = std::pin::pin!(async {
+            while target.has_traces_of(log.id()) && !Canary::OldEntriesKeptByMove.is_active() {
+                target.seat.request_parts();
+                target.try_checkpointed().await?;
+                let again_at = self.io.now().after(Duration::from_millis(CHECKPOINT_EVERY_MS));
+                while target.has_traces_of(log.id()) && self.io.now() < again_at {
+                    self.io.sleep(OLD_ENTRIES_POLL_INTERVAL).await;
+                }
+            }
+            Ok(())
+        });
         loop {
             relocation.check(log)?;
-            if let Ok(outcome) = self.io.timeout(SWITCH_TIMEOUT, &mut checkpointed).await {
-                return Ok(outcome?);
+            if let Ok(outcome) = self.io.timeout(SWITCH_TIMEOUT, &mut released).await {
+                return outcome;
             }
         }
     }

@@ -22,6 +22,7 @@ use thalweg_engine_log::log::{
 use thalweg_engine_log::volume::Volume;
 
 use super::Storage;
+use crate::canary::Canary;
 
 /// Tracks the removed logs that may still have traces on disk.
 #[derive(Default)]
@@ -33,6 +34,8 @@ pub(super) struct Removals {
     /// Per log directory: the removed logs that may still be in its journals or running checkpoint, each with
     /// the first commit sequences after its removal.
     recent: HashMap<PathBuf, HashMap<PartitionId, [u64; 2]>>,
+    /// How often each removed log has moved, unless never. An amendment of its last stay would outrank a successor with fewer moves.
+    moves: HashMap<PartitionId, u32>,
     /// Logs that are being created again, and their log directories.
     declared: HashMap<PartitionId, (PathBuf, PartitionCheckpoint)>,
     /// See [`Storage::take_removed_traffic`].
@@ -58,7 +61,7 @@ impl Removals {
     /// Ends the declaration once the new log is open, because checkpoints then record its real state.
     pub fn created(&mut self, log: &Log) {
         if let Some((_, empty)) = self.declared.remove(&log.id()) {
-            log.ignore_commits_below(empty.truncated_below);
+            log.succeed(empty.truncated_below, empty.moves);
         }
     }
 }
@@ -105,6 +108,7 @@ impl Storage {
     fn take_log(&self, id: PartitionId) -> Option<Rc<Log>> {
         let log = self.logs.borrow_mut().remove(id)?;
         self.removals.borrow_mut().traffic += log.take_traffic();
+        self.removals.borrow_mut().moves.extend(Some((id, log.moves())).filter(|(_, moves)| *moves > 0));
         let (volume, recent) = (log.volume(), &mut self.removals.borrow_mut().recent);
         recent.entry(volume.dir().to_path_buf()).or_default().insert(id, volume.next_sequences());
         Some(log)
@@ -157,13 +161,17 @@ impl Storage {
         let truncated_below = volume.next_sequences();
         {
             let removals = &mut *self.removals.borrow_mut();
-            let is_recent = removals.recent.get(volume.dir()).is_some_and(|recent| recent.contains_key(&id));
+            // The earlier log may also have moved away from here before it was removed.
+            let is_recent = removals.recent.get(volume.dir()).is_some_and(|recent| recent.contains_key(&id))
+                || volume.has_traces_of(id) && !Canary::MovedLogForgotten.is_active();
+            let moves = removals.moves.get(&id).filter(|_| !Canary::MovesRestarted.is_active());
             if !is_recent && !removals.at_start.contains(&id) && !removals.declared.contains_key(&id) {
                 return Ok(());
             }
             let empty = PartitionCheckpoint {
                 high_watermark: self.in_cluster.then_some(0),
                 truncated_below,
+                moves: moves.copied().unwrap_or(0),
                 ..PartitionCheckpoint::empty(id, name.clone())
             };
             removals.declared.insert(id, (volume.dir().to_path_buf(), empty));

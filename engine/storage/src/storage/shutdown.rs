@@ -30,6 +30,7 @@ impl Storage {
             for volume in &self.volumes {
                 // Close the other log directories cleanly even if this one fails.
                 outcome = self.close(volume).await.and(outcome);
+                volume.seat.vacate();
             }
             outcome?;
             self.clean.set(true);
@@ -49,11 +50,14 @@ impl Storage {
         let finished =
             self.each(sound, SHUTDOWN_LOGS_MAX, |log| async move { flush_for_shutdown(&log).await }).await;
         finished.into_iter().try_for_each(|(_, outcome)| outcome)?;
-        self.checkpoint(volume, true).await?;
-        for journal in volume.journals() {
-            journal.mark_unneeded().await;
+        self.checkpoint(volume, true).await
+    }
+
+    /// After [`shutdown`](Self::shutdown), waits for that of the shards whose journals and checkpoints this one writes.
+    pub async fn outlast_other_shards(&self) {
+        for volume in self.volumes.iter().filter(|_| self.closing.get()) {
+            volume.seat.outlast_others().await;
         }
-        Ok(())
     }
 
     /// The shard's part of the files of a clean shutdown, for

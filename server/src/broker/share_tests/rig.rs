@@ -99,7 +99,7 @@ fn start(runner: &SimRunner, settings: &[(&str, &str)]) -> Vec<Rc<ShardServices>
     let recovery = RecoveryOptions {
         dirs: options.dirs.clone(),
         failed_dirs: Vec::new(),
-        shards: 2,
+        journals: 1,
         options: Arc::new(options.default_log_options.clone()),
         memory_bytes_max: options.cache_bytes,
     };

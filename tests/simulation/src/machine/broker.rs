@@ -93,7 +93,7 @@ impl BrokerProcess {
         let recovery = RecoveryOptions {
             dirs: options.dirs,
             failed_dirs: Vec::new(),
-            shards: options.shards,
+            journals: options.journals,
             options: Arc::new(options.default_log_options),
             memory_bytes_max: options.cache_bytes,
         };

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use thalweg_engine_format::unit::{Offset, Sequence};
 use thalweg_engine_io::error::IoFailure;
+use thalweg_engine_io::id::PartitionId;
 use thalweg_engine_io::io::OpenMode;
 use thalweg_engine_io::small_file::sync;
 use thalweg_engine_journal::journal::sidecar::Tombstone;
@@ -29,8 +30,9 @@ pub async fn leave_tombstone(log: &Log) -> Result<(), IoFailure> {
     let volume = log.volume();
     let tombstone =
         Tombstone { generation: volume.generation(), partition: log.id, below: volume.next_sequences() };
-    if log.io.open(volume.dir().join(tombstone.file_name()), OpenMode::BufferedCreate).await.is_ok() {
-        volume.tombstones.borrow_mut().push(tombstone);
+    let created = log.io.open(volume.dir().join(tombstone.file_name()), OpenMode::BufferedCreate).await;
+    volume.tombstones.borrow_mut().push(tombstone);
+    if created.is_ok() {
         sync(&log.io, volume.dir()).await?;
     }
     Ok(())
@@ -44,15 +46,34 @@ impl Volume {
         next
     }
 
+    /// Whether recovery may still replay entries that a log has left here before it was removed or moved.
+    pub fn has_traces_of(&self, id: PartitionId) -> bool {
+        let needed = self.seat.checkpointed_sequences();
+        self.tombstones
+            .borrow()
+            .iter()
+            .any(|tombstone| tombstone.partition == id && !is_expired(tombstone, needed))
+    }
+
+    /// Whether the checkpoints of other shards have made a tombstone obsolete.
+    pub fn has_expired_tombstones(&self) -> bool {
+        let needed = self.seat.checkpointed_sequences();
+        self.tombstones.borrow().iter().any(|tombstone| is_expired(tombstone, needed))
+    }
+
     /// Takes the tombstones that are obsolete once a durable checkpoint starts the journal replay at the
     /// sequences `needed`. There may be thousands, so each path is built when it is needed.
     pub fn take_expired_tombstones(
         &self,
         needed: [u64; 2],
     ) -> impl ExactSizeIterator<Item = PathBuf> + use<> {
-        let is_expired = |it: &mut Tombstone| needed[0] >= it.below[0] && needed[1] >= it.below[1];
-        let expired: Vec<_> = self.tombstones.borrow_mut().extract_if(.., is_expired).collect();
+        let expired: Vec<_> =
+            self.tombstones.borrow_mut().extract_if(.., |it| is_expired(it, needed)).collect();
         let dir = self.dir().to_path_buf();
         expired.into_iter().map(move |it| dir.join(it.file_name()))
     }
+}
+
+fn is_expired(tombstone: &Tombstone, needed: [u64; 2]) -> bool {
+    needed[0] >= tombstone.below[0] && needed[1] >= tombstone.below[1]
 }

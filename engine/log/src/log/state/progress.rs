@@ -37,9 +37,15 @@ impl Log {
         self.state.borrow_mut().journal.set_may_exceed(false);
     }
 
-    /// Marks the journal commits below these sequences, per lane, as belonging to an earlier log with this id.
-    pub fn ignore_commits_below(&self, sequences: [u64; 2]) {
-        self.state.borrow_mut().journal.truncated_below = sequences.map(Sequence::new);
+    /// How often the log has moved to another log directory.
+    pub fn moves(&self) -> u32 {
+        self.state().history.moves
+    }
+
+    /// Continues the history of an earlier log with this id, whose journal entries lie below these sequences, and that has had `moves`.
+    pub fn succeed(&self, sequences: [u64; 2], moves: u32) {
+        let state = &mut *self.state.borrow_mut();
+        (state.journal.truncated_below, state.history.moves) = (sequences.map(Sequence::new), moves);
     }
 }
 
