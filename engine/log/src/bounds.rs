@@ -144,10 +144,9 @@ pub const DELETED_SEGMENTS_PER_LOCK: usize = 8;
 /// Partitions that are removed or moved from a shard's log directory concurrently. No checkpoint runs meanwhile.
 pub const CONCURRENT_REMOVALS_MAX: usize = 32;
 
-/// Above this many busy logs of all shards, or the minimum on one shard, their writes and syncs are spread over time. Writing and
-/// syncing that many at once takes a tenth of a second of a disk with 3,000 writes per second.
+/// Above this many busy logs of all shards, their writes and syncs are spread over time. Writing and syncing that many at once takes
+/// a tenth of a second of a disk with 3,000 writes per second.
 pub const MANY_LOGS: usize = 128;
-pub const MANY_LOGS_MIN: usize = 32;
 
 /// Among many busy logs, all shards together roll one segment in this interval, unless a roll is urgent. It is urgent at `segment.bytes`,
 /// and this long after `segment.ms`. A segment may roll early once less than its size divided by the share is left.

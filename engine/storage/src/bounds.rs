@@ -52,8 +52,11 @@ pub const SWEEP_DURATION_MAX: Duration = Duration::from_secs(30);
 pub(crate) const RETENTION_PAUSE: Duration = Duration::from_millis(40);
 pub(crate) const RETENTION_PASS_MAX: Duration = Duration::from_secs(120);
 
-/// A round of a sweep ends before the journal's size divided by this has been committed. It checks that at this interval.
+/// A round of a sweep ends before the journal's size divided by this has been committed.
 pub const SWEEP_JOURNAL_SHARE: u64 = 3;
+
+/// It checks that again when a journal that commits this fast would have got there, but not more often than at this interval.
+pub const SWEEP_FILL_BYTES_PER_S: f64 = 1e9;
 pub const SWEEP_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The checkpoints that one round requests while half of the journal is in use.

@@ -12,7 +12,7 @@ use thalweg_engine_core::unit::Offset;
 use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
 
 use crate::failing_disks::two_dirs;
-use crate::faults::{create, ids, numbered};
+use crate::faults::{append, create, ids, numbered};
 use crate::harness::{Server, engine_options};
 use crate::relocation::move_to_other_dir;
 use crate::replica::keeping;
@@ -125,6 +125,28 @@ fn writes_and_syncs_are_few_and_evenly_spread() {
         assert!(syncs.iter().all(|count| *count <= 64), "{durability:?}: {syncs:?}");
         assert!(memory <= CACHE_BYTES * 6 / 10, "{durability:?}: {memory}");
         keyed.assert_survives_a_power_loss(if durability == Durability::Disk { 0 } else { 6 });
+    }
+}
+
+/// Each shard has few of the logs, but all use one disk.
+#[test]
+fn many_shards_take_turns_to_sync_their_logs() {
+    for shards in [16, 64] {
+        let options =
+            EngineOptions { cache_bytes: CACHE_BYTES, journal_bytes_max: 1 << 30, ..engine_options(shards) };
+        let mut keyed = Keyed::with(Durability::Disk, options);
+        let from = keyed.world.trace().len();
+        for number in 0..8 {
+            for id in &keyed.partitions {
+                append(&keyed.server, *id, numbered(number, 930)).unwrap();
+            }
+            keyed.sent += PARTITIONS;
+            keyed.server.runner.run_for(Duration::from_secs(2)).unwrap();
+        }
+        let syncs = keyed.operations("Sync", from);
+        assert!(syncs.iter().sum::<usize>() >= PARTITIONS, "{shards}: {syncs:?}");
+        assert!(syncs.iter().all(|count| *count <= 64), "{shards}: {syncs:?}");
+        keyed.assert_survives_a_power_loss(0);
     }
 }
 

@@ -15,8 +15,9 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use thalweg_engine_io::io::Monotonic;
 use thalweg_engine_journal::bounds::CHECKPOINT_EVERY_MS;
-use thalweg_engine_journal::journal::Lane;
+use thalweg_engine_journal::journal::{Journal, Lane};
 use thalweg_engine_log::log::{Goal, Log};
 use thalweg_engine_log::volume::Volume;
 
@@ -24,7 +25,7 @@ use super::Storage;
 use crate::bounds::{
     CHECKPOINT_SYNCS_MAX, DEFERRED_FLUSH_STEP, DEFERRED_FLUSH_STEPS, DEFERRED_FLUSH_URGENT_STEP,
     EVICTION_FLUSHES_PER_S, RETENTION_PASS_MAX, RETENTION_PAUSE, SWEEP_CHECKPOINTS, SWEEP_DURATION_MAX,
-    SWEEP_JOURNAL_SHARE, SWEEP_POLL_INTERVAL, SWEPT_LOGS_PER_S,
+    SWEEP_FILL_BYTES_PER_S, SWEEP_JOURNAL_SHARE, SWEEP_POLL_INTERVAL, SWEPT_LOGS_PER_S,
 };
 
 /// One step of the flushes that make room in the tail cache.
@@ -145,9 +146,12 @@ impl Storage {
         let groups = dirty.len().div_ceil(CHECKPOINT_SYNCS_MAX);
         let step = self.round_duration(dirty.len()).div_f64(groups as f64);
         let step_bytes = journal.begin_sweep() / SWEEP_JOURNAL_SHARE / groups as u64;
+        // The shards begin their rounds together, so each takes its turn at another point of a step.
+        let turn = f64::from(self.shard.0) / f64::from(self.shards);
         let mut due_at_bytes = journal.committed_bytes();
         for (done, group) in (1..).zip(dirty.chunks(CHECKPOINT_SYNCS_MAX)) {
-            let due_at = self.io.now().after(step);
+            let (turn_at, due_at) = (self.io.now().after(step.mul_f64(turn)), self.io.now().after(step));
+            self.wait_for_either(&journal, turn_at, due_at_bytes + (step_bytes as f64 * turn) as u64).await;
             if self.closing.get() {
                 return false;
             }
@@ -159,13 +163,21 @@ impl Storage {
             if done % groups.div_ceil(SWEEP_CHECKPOINTS) == 0 && journal.needs_flush() {
                 volume.request_checkpoint();
             }
-            // Under heavy load the journal sets the pace instead of the clock.
             due_at_bytes += step_bytes;
-            while self.io.now() < due_at && journal.committed_bytes() < due_at_bytes {
-                self.io.sleep_until(due_at.min(self.io.now().after(SWEEP_POLL_INTERVAL))).await;
-            }
+            self.wait_for_either(&journal, due_at, due_at_bytes).await;
         }
         true
+    }
+
+    /// Under heavy load the journal sets the pace of a sweep instead of the clock.
+    async fn wait_for_either(&self, journal: &Journal, time: Monotonic, committed_bytes: u64) {
+        while self.io.now() < time
+            && let missing @ 1.. = committed_bytes.saturating_sub(journal.committed_bytes())
+        {
+            let pause =
+                Duration::from_secs_f64(missing as f64 / SWEEP_FILL_BYTES_PER_S).max(SWEEP_POLL_INTERVAL);
+            self.io.sleep_until(time.min(self.io.now().after(pause))).await;
+        }
     }
 
     /// How long a round over `logs` of this shard takes. The other shards use the same disk, and have about as many.

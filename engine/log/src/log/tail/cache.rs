@@ -21,8 +21,8 @@ use thalweg_engine_io::reactor::sync::{Notified, Notify};
 
 use super::eviction::{drop_idle_chunks, evict_tail, has_large_last_chunk, holds_chunk};
 use crate::bounds::{
-    CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, CHUNK_SHARE_MIN, MANY_LOGS, MANY_LOGS_MIN, ROLL_ROUND_IDLE,
-    SCANNED_LOGS_PER_TURN, SEGMENT_BACKLOG_BYTES, SEGMENT_WRITERS, SLOW_CHUNKS_SHARE, SPREAD_ROLL_INTERVAL,
+    CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, CHUNK_SHARE_MIN, MANY_LOGS, ROLL_ROUND_IDLE, SCANNED_LOGS_PER_TURN,
+    SEGMENT_BACKLOG_BYTES, SEGMENT_WRITERS, SLOW_CHUNKS_SHARE, SPREAD_ROLL_INTERVAL,
 };
 use crate::log::Log;
 use crate::log::segment::state::RollNeed;
@@ -137,7 +137,7 @@ impl TailCache {
 
     /// Turns on the spreading of writes, for one of `shards` shards that use the same disks.
     pub fn spread_writes(&self, shards: u16) {
-        self.many_logs.set((MANY_LOGS / usize::from(shards)).max(MANY_LOGS_MIN));
+        self.many_logs.set(MANY_LOGS.div_ceil(usize::from(shards)));
         self.shards.set(shards);
     }
 
