@@ -8,6 +8,8 @@ use crate::reader::Reader;
 /// The settings of the replica fetchers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FollowerConfig {
+    /// `num.replica.fetchers`.
+    pub fetchers: u16,
     /// `replica.fetch.response.max.bytes`: the limit for all partitions together. The first batch is returned
     /// even if it is larger.
     pub response_bytes_max: i32,
@@ -26,6 +28,7 @@ pub struct FollowerConfig {
 pub(crate) fn resolve(reader: &Reader<'_>) -> Result<FollowerConfig, ConfigError> {
     let millis = |name| reader.unsigned(name).map(Duration::from_millis);
     let config = FollowerConfig {
+        fetchers: u16::try_from(reader.number("num.replica.fetchers")?.max(1)).unwrap_or(u16::MAX),
         response_bytes_max: reader.int("replica.fetch.response.max.bytes")?,
         partition_bytes_max: reader.int("replica.fetch.max.bytes")?,
         bytes_min: reader.int("replica.fetch.min.bytes")?,

@@ -55,7 +55,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
     ("Producers and transactions", &["producer.", "transaction"]),
     ("Cluster and ZooKeeper", &["auto.leader.", "cluster.", "leader.imbalance.", "zookeeper."]),
     ("etcd", &["etcd."]),
-    ("Replication", &["follower.", "leader.replication.", "min.insync.", "replica.", "unclean."]),
+    ("Replication", &["follower.", "leader.replication.", "min.insync.", "num.replica.fetchers", "replica.", "unclean."]),
     ("Quotas", &["controller.quota.", "quota."]),
     ("Metrics", &["metrics."]),
     ("TLS", &["ssl.", "tls."]),

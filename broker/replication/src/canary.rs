@@ -34,5 +34,9 @@ thalweg_engine_core::canaries! {
         NewReplicaCountsAsLost,
         /// An added replica without records reports its directory, although that completes the reassignment.
         ReassignmentCompletedWithoutLog,
+        /// A follower that fetches ahead reports records as stored that it has not committed yet.
+        ReceivedCountsAsStored,
+        /// A follower appends a response, or takes a new role, before the commit of the last response has ended.
+        FollowerRunsAhead,
     }
 }

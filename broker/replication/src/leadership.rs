@@ -44,6 +44,22 @@ impl Registration {
     }
 }
 
+/// How far a follower's log reaches, according to its fetch.
+#[derive(Debug, Clone, Copy)]
+pub struct Fetched {
+    /// The fetch offset. Only the records below it count as replicated.
+    pub stored: Offset,
+    /// Beyond `stored` if the follower fetches while it commits. It shows whether the follower keeps up: what that has stored is
+    /// always a response behind, and it stops fetching if a commit does not end.
+    pub received: Offset,
+}
+
+impl From<Offset> for Fetched {
+    fn from(offset: Offset) -> Fetched {
+        Fetched { stored: offset, received: offset }
+    }
+}
+
 #[derive(Debug, Clone, Copy)]
 struct Progress {
     /// The follower's log start offset.
@@ -249,23 +265,24 @@ impl Leadership {
         self.assignment.isr.iter().chain(proposed_isr).copied()
     }
 
-    /// Records a follower's fetch at `offset` while the leader's log ends at `end`. Returns false if the broker is not a replica.
+    /// Records a follower's fetch while the leader's log ends at `end`. Returns false if the broker is not a replica.
     pub(crate) fn record_fetch(
         &mut self,
         follower: i32,
-        offset: Offset,
+        fetched: impl Into<Fetched>,
         end: Offset,
         now: Monotonic,
     ) -> bool {
         let Some(progress) = self.followers.get_mut(&follower) else { return false };
-        if offset >= end {
+        let Fetched { stored, received } = fetched.into();
+        if received >= end {
             progress.caught_up = Some(now);
         } else if let Some((fetched_at, end_then)) = progress.last_fetch
-            && offset >= end_then
+            && received >= end_then
         {
             progress.caught_up = progress.caught_up.max(Some(fetched_at));
         }
-        (progress.end, progress.has_fetched) = (offset, true);
+        (progress.end, progress.has_fetched) = (stored, true);
         progress.last_fetch = Some((now, end));
         true
     }

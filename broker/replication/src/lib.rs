@@ -10,8 +10,8 @@
 //!
 //! Invariants:
 //! - A broker acts only on the role that the controller has sent.
-//! - A follower fetches from the end of the part of its log that survives a crash. The leader counts only
-//!   that offset, and only if it was reported in the current leader epoch.
+//! - A follower's fetch offset is the end of the part of its log that survives a crash, even if it fetches ahead of that. The leader
+//!   counts only that offset, and only if it was reported in the current leader epoch.
 //! - A leader never assigns an offset twice in one epoch, although followers fetch batches before it has
 //!   committed them (`early`).
 //! - Short of an unclean election, an ISR member never leads with an empty log or an older copy while another
@@ -41,7 +41,8 @@ mod statistics;
 mod throttle;
 mod tier;
 
-pub use leadership::Assignment;
+pub use fetcher::{FETCH_AHEAD_FEATURE, FETCHER_SOFTWARE};
+pub use leadership::{Assignment, Fetched};
 pub use membership::{DiskState, Membership, RoleSource};
 pub use replica_manager::{
     DEBUGGING_REPLICA, DELETED_END, Dependencies, FoundLog, LogStart, ON_MISSING_DISK, ReplicaManager,

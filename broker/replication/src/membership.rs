@@ -1,7 +1,7 @@
 //! The replication state of a cluster member that all of its shards share.
 
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use crate::throttle::Throttle;
@@ -38,6 +38,8 @@ pub struct Membership {
     pub(crate) leader_throttle: Throttle,
     /// Limits the rate at which this broker fetches records from leaders.
     pub(crate) follower_throttle: Throttle,
+    /// The [version](crate::replica::ReplicaTable::version) of the shards' replica tables.
+    pub(crate) roles_version: Arc<AtomicU64>,
     is_stopping: AtomicBool,
     /// The broker has lost its session, and no controller has sent it its roles since.
     is_cut_off: AtomicBool,
@@ -55,6 +57,7 @@ impl Membership {
             broker_epoch: AtomicI64::new(-1),
             leader_throttle,
             follower_throttle,
+            roles_version: Arc::default(),
             is_stopping: AtomicBool::new(false),
             is_cut_off: AtomicBool::new(false),
             fenced_by: AtomicI32::new(-1),

@@ -2,11 +2,14 @@
 //!
 //! - The replica manager changes the role, and on a leader the [`Leadership`].
 //! - The replica fetcher changes a follower's log and its [`FollowerLog`], through [`Locked`]. A new role waits for that lock. A stop
-//!   does not, so the fetcher checks the role once it has the lock.
+//!   does not, so the fetcher checks the role once it has the lock. An append may leave its commit in flight, and the lock's next
+//!   holder waits for that.
 //! - The fetcher's tasks record in [`FetcherWork`] what they have under way, without the lock.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,6 +22,7 @@ use thalweg_engine_core::reactor::sync::{Notified, Notify, OwnedPermit, Semaphor
 use thalweg_engine_core::unit::Offset;
 use thalweg_metadata::IsrProposal;
 
+use crate::canary::Canary;
 use crate::early::EarlyReplication;
 use crate::leadership::{Assignment, Leadership};
 use crate::statistics::{LeaderStatus, Reassigning, ReplicaStatus};
@@ -29,6 +33,8 @@ pub(crate) const NO_LEADER: i32 = -1;
 /// This broker's copy of one partition.
 pub(crate) struct Replica {
     id: PartitionId,
+    /// No other replica of this process has it.
+    number: u64,
     log: Rc<Log>,
     role: RefCell<Role>,
     /// The replica was stopped, or has refused its role. It stays in the table so that its epoch fences older requests.
@@ -40,7 +46,7 @@ pub(crate) struct Replica {
     changed: Notify,
     lock: Semaphore,
     /// The [version](ReplicaTable::version) of the replica's table.
-    table_version: Rc<Cell<u64>>,
+    table_version: Arc<AtomicU64>,
 }
 
 enum Role {
@@ -61,6 +67,8 @@ struct FollowerLog {
     lag: Cell<i64>,
     /// The last append of fetched records failed, and the failure has been logged.
     is_append_failing: Cell<bool>,
+    /// The last append has not waited for its commit, and nobody has since.
+    is_ahead: Cell<bool>,
 }
 
 #[derive(Default)]
@@ -78,6 +86,7 @@ impl Replica {
     pub(crate) fn new(log: Rc<Log>, table: &ReplicaTable) -> Replica {
         Replica {
             id: log.id(),
+            number: table.version.fetch_add(1, Ordering::Relaxed),
             role: RefCell::new(Role::Follower { leader: NO_LEADER, leader_epoch: -1 }),
             is_stopped: Cell::new(false),
             reassigning: Cell::default(),
@@ -86,13 +95,17 @@ impl Replica {
             fetcher: FetcherWork::default(),
             changed: Notify::new(),
             lock: Semaphore::new(1),
-            table_version: Rc::clone(&table.version),
+            table_version: Arc::clone(&table.version),
             log,
         }
     }
 
     pub(crate) fn id(&self) -> PartitionId {
         self.id
+    }
+
+    pub(crate) fn number(&self) -> u64 {
+        self.number
     }
 
     pub(crate) fn name(&self) -> &TopicPartition {
@@ -105,7 +118,7 @@ impl Replica {
 
     /// Makes the replica fetchers look at all their partitions again before their next requests.
     fn alert_fetchers(&self) {
-        self.table_version.set(self.table_version.get() + 1);
+        self.table_version.fetch_add(1, Ordering::Release);
     }
 
     /// Whether the replica must refuse to lead with `assignment`, because it has used that epoch before a restart.
@@ -269,11 +282,21 @@ impl Replica {
 /// The follower's state.
 impl Replica {
     pub(crate) async fn lock(&self) -> Locked<'_> {
-        Locked { _permit: self.lock.acquire(1).await, log: &self.log, follower: &self.follower }
+        let _permit = self.lock.acquire(1).await;
+        if self.is_committing() && !Canary::FollowerRunsAhead.is_active() {
+            let _fails_the_next_append_too = Box::pin(self.log.wait_for_appends()).await;
+        }
+        self.follower.is_ahead.set(false);
+        Locked { _permit, log: &self.log, follower: &self.follower }
     }
 
     pub(crate) fn is_locked(&self) -> bool {
-        self.lock.available() == 0
+        self.lock.available() == 0 || self.is_committing()
+    }
+
+    /// Whether an append has left its commit in flight.
+    pub(crate) fn is_committing(&self) -> bool {
+        self.follower.is_ahead.get() && self.log.committed() < self.log.end()
     }
 
     /// `offset`, or the first offset that may diverge undetected if that is lower.
@@ -344,8 +367,14 @@ impl Locked<'_> {
         !self.follower.is_new.get()
     }
 
-    /// Appends the batches that the leader has returned for the fetch offset.
-    pub(crate) async fn append(&self, batches: Bytes, leader_start: Offset) -> Result<(), AppendError> {
+    /// Appends the batches that the leader has returned for the fetch offset. With `goes_ahead`, a log that agrees with the leader's
+    /// does not wait for their commit.
+    pub(crate) async fn append(
+        &self,
+        batches: Bytes,
+        leader_start: Offset,
+        goes_ahead: bool,
+    ) -> Result<(), AppendError> {
         let (log, unverified_from) = (self.log, &self.follower.unverified_from);
         // After DeleteRecords, the leader's log start offset can be inside a batch. If this log ends exactly
         // there, all of its records are deleted, so it restarts at the batch's base offset.
@@ -362,6 +391,11 @@ impl Locked<'_> {
             if unverified_from.get().is_some() {
                 return Ok(());
             }
+        }
+        if goes_ahead && self.follower.agrees_with_leader.get() {
+            Box::pin(log.queue_as_follower(batches)).await?;
+            self.follower.is_ahead.set(true);
+            return Ok(());
         }
         log.append_as_follower(batches).await.map(drop)
     }
@@ -406,16 +440,20 @@ impl Locked<'_> {
 }
 
 /// The replicas of one shard. It is empty on a standalone broker.
-#[derive(Default)]
 pub(crate) struct ReplicaTable {
     replicas: RefCell<ByPartition<Rc<Replica>>>,
-    version: Rc<Cell<u64>>,
+    version: Arc<AtomicU64>,
 }
 
 impl ReplicaTable {
-    /// Changes with the role of any replica. A replica is added without a leader, and is stopped before it is removed.
+    /// The tables of all shards share `version`.
+    pub(crate) fn new(version: Arc<AtomicU64>) -> ReplicaTable {
+        ReplicaTable { replicas: RefCell::default(), version }
+    }
+
+    /// Changes with the role of any replica of the broker. A replica is added without a leader, and is stopped before it is removed.
     pub(crate) fn version(&self) -> u64 {
-        self.version.get()
+        self.version.load(Ordering::Acquire)
     }
 
     #[inline]
@@ -441,13 +479,6 @@ impl ReplicaTable {
 
     pub(crate) fn leaders(&self) -> Vec<Rc<Replica>> {
         self.replicas.borrow().values().filter(|replica| replica.is_leader()).cloned().collect()
-    }
-
-    /// The replica of a partition and its leader epoch, if it follows `leader`.
-    pub(crate) fn follower_of(&self, leader: i32, id: PartitionId) -> Option<(Rc<Replica>, i32)> {
-        let replica = self.get(id)?;
-        let leader_epoch = replica.epoch_under(leader)?;
-        Some((replica, leader_epoch))
     }
 
     /// The partitions whose replicas follow `leader`.

@@ -1,5 +1,5 @@
 //! ApiVersions (key 18), versions 0 to 5: returns the APIs that this broker offers (`super::table`) and the feature levels.
-//! Under KRaft controllers the levels are those of the cluster.
+//! Under KRaft controllers the levels are those of the cluster. Only a Thalweg replica fetcher learns of the feature for fetching ahead.
 //!
 //! The response header never has tagged fields (KIP-511). A request above the maximum version gets a version 0 response
 //! with UNSUPPORTED_VERSION and only the versions of ApiVersions, and the client retries. From version 5 a client may
@@ -14,6 +14,7 @@ use kafka_protocol::error::ResponseError;
 use thalweg_messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use thalweg_messages::{ApiVersionsRequest, ApiVersionsResponse};
 use thalweg_metadata::{Dialect, FeatureLevel, FeatureRange, Forwarding, MetadataImage};
+use thalweg_replication::{FETCH_AHEAD_FEATURE, FETCHER_SOFTWARE};
 
 use super::table::Quorum;
 use super::{
@@ -50,7 +51,13 @@ async fn handle(services: Rc<AuthenticationServices>, request: Request) -> Resul
     let response = match check(&body, request.version, &image.broker.cluster_id, image.broker.id) {
         Ok(()) => {
             let quorum = Quorum::of(&image.config, &*services.control_plane);
-            describe(&image, quorum, services.control_plane.forwarding(), request.version)
+            let mut response = describe(&image, quorum, services.control_plane.forwarding(), request.version);
+            if &*body.client_software_name == FETCHER_SOFTWARE {
+                let feature =
+                    SupportedFeatureKey { name: FETCH_AHEAD_FEATURE.into(), min_version: 1, max_version: 1 };
+                response.supported_features.push(feature);
+            }
+            response
         }
         Err(error) => ApiVersionsResponse { error_code: error.code(), ..Default::default() },
     };

@@ -1,5 +1,6 @@
 //! The rules of replication, on one whole broker. The test plays the controller, the other replicas and the clients.
 
+mod ahead;
 mod alter_partition;
 mod client;
 mod early;

@@ -18,7 +18,6 @@ use thalweg_engine_core::bounds::DIRECT_BYTES_MIN;
 use thalweg_engine_core::error::StartError;
 use thalweg_engine_core::handover::Handover;
 use thalweg_engine_core::io::SelectedDriver;
-use thalweg_engine_core::journal::Lane;
 use thalweg_engine_core::runtime::{self, EngineOptions, Hosting, RunMode};
 use thalweg_engine_core::volume::SharedSyncs;
 use thalweg_lifecycle::backup::{self, BackupRequests};
@@ -306,12 +305,10 @@ impl BrokerInstance {
 }
 
 fn engine_options(config: &BrokerConfig, dirs: &[PathBuf]) -> EngineOptions {
-    // Shards share a journal to save durable writes. Without those, they copy to the page cache in parallel.
-    let is_durable = config.topic_defaults.log.lane() == Lane::Durable;
     EngineOptions {
         dirs: dirs.to_vec(),
         shards: config.shards,
-        journals: config.journals.unwrap_or(if is_durable { 1 } else { config.shards }),
+        journals: config.journal_count(),
         journal_bytes_max: config.journal_bytes,
         write_behind_bytes: config.write_behind_bytes,
         direct_bytes_min: DIRECT_BYTES_MIN,

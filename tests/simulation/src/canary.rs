@@ -22,11 +22,11 @@ thalweg_engine_core::canaries! {
     pub enum Rule {
         AcknowledgedBeforeStored, DamagedReplicaLeads, DeleteRecordsOnLeaderOnly, DeletionErasesEpoch,
         ElectedReplicaCountsAsNew, EmptyEpochKept, EmptyReplicaLeads, EpochChangeFailsWrites,
-        FirstBatchReplicatedEarly, FullDiskLeads, HighWatermarkIgnoresMinIsr, HighWatermarkPassesLeader,
+        FirstBatchReplicatedEarly, FollowerRunsAhead, FullDiskLeads, HighWatermarkIgnoresMinIsr, HighWatermarkPassesLeader,
         InFlightRecordsSkipped, InitializationKeepsEpoch, IsrShrinksBeforeCommit, LateMarkerAccepted,
         LateRequestApplied, LatestOffsetGoesBack, MarkersBeforeReplication, MissingSegmentsCountAsDeleted,
-        NewReplicaCountsAsLost, PartitionAssignedBeforeRevoked, ProducerStateNotRebuilt,
-        ReassignmentCompletedWithoutLog, RestartedLeaderKeepsEpoch, RetentionWithDefaults, RetryConfirmedFromMemory,
+        NewReplicaCountsAsLost, PartitionAssignedBeforeRevoked, ProducerStateNotRebuilt, ReassignmentCompletedWithoutLog,
+        ReceivedCountsAsStored, RestartedLeaderKeepsEpoch, RetentionWithDefaults, RetryConfirmedFromMemory,
         SettingsOverwritten, SoleIsrMemberReplicatesEarly, StaleDeletionMarkKept, StaleProgressJoinsIsr,
         StrayRenameNotRetried, SuccessorKeepsDeletedRecords, UnclearProposalForgotten, UnknownTopicIsDeleted,
     }

@@ -236,6 +236,7 @@ impl Plan {
             settings: vec![
                 ("replica.lag.time.max.ms", prng.pick(&["1500", "4000"]).to_owned()),
                 ("replica.fetch.wait.max.ms", prng.pick(&["500", "1000"]).to_owned()),
+                ("num.replica.fetchers", (1 + seed / 4 % 2).to_string()),
                 ("replica.fetch.max.bytes", prng.pick(&["1", "1000", "1048576"]).to_owned()),
                 ("log.segment.bytes", prng.pick(&["2000", "10000", "1000000"]).to_owned()),
             ],

@@ -25,6 +25,7 @@ use std::time::Duration;
 
 use thalweg_engine_core::clean::CleanerOptions;
 use thalweg_engine_core::io::DriverChoice;
+use thalweg_engine_core::journal::Lane;
 
 use self::dynamic::DynamicConfig;
 use self::listener_limits::ListenerLimits;
@@ -178,6 +179,11 @@ pub struct BrokerConfig {
 }
 
 impl BrokerConfig {
+    /// The journals of each log directory. Shards share one to save durable writes. Without those, they copy to the page cache in parallel.
+    pub fn journal_count(&self) -> u16 {
+        self.journals.unwrap_or(if self.topic_defaults.log.lane() == Lane::Durable { 1 } else { self.shards })
+    }
+
     /// Whether the settings say nothing of an authorizer. An empty `authorizer.class.name` says that there is to be none.
     pub fn omits_authorizer(&self) -> bool {
         self.properties.get("authorizer.class.name").is_none()

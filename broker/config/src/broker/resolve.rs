@@ -183,6 +183,7 @@ pub(crate) fn reconfigured(
     let (reader, is_tiered) = (Reader::new(properties), config.tiered.config().is_some());
     Ok(BrokerConfig {
         listener_limits: crate::broker::listener_limits::resolve(properties)?,
+        follower: follower::resolve(&reader)?,
         connections_max: reader.size("max.connections")?,
         connections_per_ip_max: connections_per_ip(&reader)?,
         connections_per_ip_overrides: connections_per_ip_overrides(&reader, |host| {

@@ -14,7 +14,7 @@ pub(super) const QUORUM: &str =
 pub(super) const KRAFT_BROKER: &str = "No effect: this broker is not in a KRaft cluster.";
 const BETWEEN_BROKERS: &str =
     "No effect: brokers communicate through the inter-broker listener, with fixed timeouts.";
-const FOLLOWERS: &str = "No effect: each shard runs its own replica fetchers, with Kafka's default limits.";
+const FOLLOWERS: &str = "No effect: the kernel sizes the buffers of a replica fetcher.";
 const THROTTLES: &str = "No effect: replication throttles use one-second windows.";
 const MOVES: &str =
     "No effect: each shard moves one replica between log directories at a time, and yields to appends.";
@@ -82,7 +82,6 @@ static UNSUPPORTED_KEYS: &[Key] = &[
     Key::new("num.network.threads", Kind::Int, Some("3"), THREADS).check(Check::Min(1)),
     Key::new("num.recovery.threads.per.data.dir", Kind::Int, Some("1"), THREADS).check(Check::Min(1)),
     Key::new("num.replica.alter.log.dirs.threads", Kind::Int, None, MOVES),
-    Key::new("num.replica.fetchers", Kind::Int, Some("1"), FOLLOWERS),
     Key::new("offsets.commit.required.acks", Kind::Short, Some("-1"), COMMITS),
     Key::new("offsets.commit.timeout.ms", Kind::Int, Some("5000"), COMMITS).check(Check::Min(1)),
     Key::new("offsets.load.buffer.size", Kind::Int, Some("5242880"), LOADING).check(Check::Min(1)),

@@ -1,14 +1,22 @@
-//! Replica fetchers: on each shard, one for every broker that leads partitions which the shard follows.
+//! Replica fetchers: for every broker that leads partitions which this one follows, one fetcher that serves many shards.
 //!
 //! ```text
-//! schedule, selection (which partitions) -> session (what the leader knows) -> request -> response (append or truncate) -> log
+//! home shard:    schedule, selection (which partitions) -> session (what the leader knows) -> request
+//!                     ^                                                                          |
+//! owning shards:      +------------------ position (where each log is) <- response (append or truncate)
 //! ```
-//! A fetcher has three connections, one for each [`Class`] of partitions, each with a task and one request in flight. The records of one
-//! response go to the disk together, usually in one journal commit. The fetch offsets of the next request tell the leader that they
-//! are stored: a follower fetches from the end of the part of its log that survives a crash.
+//! A fetcher has three connections, one for each [`Class`] of partitions, each with a task and one request in flight. It runs on one
+//! shard, its **home**, and knows partitions only by their [positions](position::Position). One call to each owning shard applies a
+//! response and returns the new positions. So the records of a response usually share one journal commit, however many shards own them.
+//!
+//! The fetch offsets of the next request tell the leader what is stored: they are the ends of the parts of the logs that survive a crash.
+//! After a large response, that request [does not wait](ahead) for the commit.
 
+mod ahead;
+mod home;
 mod out_of_range;
 mod pace;
+mod position;
 mod remote;
 mod request;
 mod response;
@@ -18,21 +26,21 @@ mod session;
 mod task;
 
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Deref;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use thalweg_config::BrokerConfig;
-use thalweg_engine_core::reactor::Io;
 use thalweg_engine_core::reactor::sync::Semaphore;
-use thalweg_engine_core::storage::Storage;
 use thalweg_metadata::Metadata;
-use thalweg_net::Connector;
-use thalweg_net::Endpoint;
-use thalweg_runtime::LogLimiter;
+use thalweg_net::{Connector, Endpoint, Peer};
+use thalweg_runtime::{LogLimiter, Shard};
 
-use self::schedule::{Class, Schedule};
+use self::home::{Fetcher, FetcherId};
+use self::schedule::Class;
 use crate::bounds::{NEW_FOLLOWER_BACKOFF, REMOTE_RESTARTS_MAX};
 use crate::membership::Membership;
 use crate::replica::{Replica, ReplicaTable};
@@ -40,70 +48,85 @@ use crate::statistics::ReplicationTotals;
 use crate::throttle::Throttle;
 use crate::tier::Tier;
 
+pub use ahead::{FETCH_AHEAD_FEATURE, FETCHER_SOFTWARE};
 pub(crate) use request::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, LIST_OFFSETS};
 
-/// The state that all replica fetchers of a shard share.
+/// One shard's part in fetching: it is the home of some fetchers, and applies the responses for its own replicas.
 pub(crate) struct Context {
-    pub io: Io,
-    /// Used in the fetcher's client id.
-    pub shard_id: u16,
+    pub shard: Rc<Shard>,
     pub config: Arc<BrokerConfig>,
     pub metadata: Arc<Metadata>,
     pub connector: Arc<Connector>,
     pub membership: Option<Arc<Membership>>,
-    pub storage: Rc<Storage>,
     pub table: Rc<ReplicaTable>,
     pub totals: Rc<RefCell<ReplicationTotals>>,
     pub tier: Rc<Tier>,
     /// Limits the warnings about restarts from tiered storage, by topic.
     pub restart_failures: LogLimiter,
+    pub known: Known,
 }
 
-/// The replica fetchers of one shard.
-pub(crate) struct Fetchers {
-    context: Rc<Context>,
-    by_leader: RefCell<HashMap<i32, Rc<Fetcher>>>,
+impl Deref for Context {
+    type Target = Shard;
+
+    fn deref(&self) -> &Shard {
+        &self.shard
+    }
 }
 
-/// Fetches from one leader. It runs as long as the shard does.
-struct Fetcher {
-    leader: i32,
+/// The leaders and fetchers that a shard has met. They stay as long as the shard does.
+#[derive(Default)]
+pub(crate) struct Known {
+    leaders: RefCell<BTreeMap<i32, Rc<Leader>>>,
+    fetchers: RefCell<BTreeMap<FetcherId, Rc<Fetcher>>>,
+}
+
+/// A broker from which this shard fetches, or whose partitions it follows.
+struct Leader {
+    id: i32,
     endpoint: RefCell<Endpoint>,
-    schedule: Schedule,
-    /// A failure has been logged, and not all connections have recovered since.
-    is_failure_logged: Cell<bool>,
+    /// A task is about to tell the fetcher's home that this shard follows the leader.
+    is_announcing: Cell<bool>,
     /// Limits the concurrent restarts from tiered storage.
     restarts: Semaphore,
 }
 
-impl Fetchers {
-    pub(crate) fn new(context: Context) -> Fetchers {
-        Fetchers { context: Rc::new(context), by_leader: RefCell::default() }
-    }
-
-    /// Starts or wakes the fetcher for `leader`, after a replica has become its follower.
-    pub(crate) fn follow(&self, leader: i32, endpoint: Endpoint) {
-        let mut by_leader = self.by_leader.borrow_mut();
-        if let Some(fetcher) = by_leader.get(&leader) {
-            fetcher.endpoint.replace(endpoint);
-            return fetcher.schedule.changed.notify_all();
-        }
-        let fetcher = Rc::new(Fetcher {
-            leader,
-            endpoint: RefCell::new(endpoint),
-            schedule: Schedule::default(),
-            is_failure_logged: Cell::new(false),
-            restarts: Semaphore::new(REMOTE_RESTARTS_MAX),
-        });
-        by_leader.insert(leader, Rc::clone(&fetcher));
-        for class in Class::ALL {
-            let task = task::run(Rc::clone(&self.context), Rc::clone(&fetcher), class);
-            self.context.io.spawn("replica fetcher", task).detach();
-        }
-    }
-}
-
 impl Context {
+    /// Records the address of a leader.
+    fn meet(&self, id: i32, endpoint: Endpoint) -> Rc<Leader> {
+        let mut leaders = self.known.leaders.borrow_mut();
+        let leader = leaders.entry(id).or_insert_with(|| {
+            let (endpoint, restarts) = (RefCell::new(endpoint.clone()), Semaphore::new(REMOTE_RESTARTS_MAX));
+            Rc::new(Leader { id, endpoint, is_announcing: Cell::new(false), restarts })
+        });
+        leader.endpoint.replace(endpoint);
+        Rc::clone(leader)
+    }
+
+    /// The role of a replica may have lacked the address of its leader, which another shard's role has had.
+    fn leader(&self, id: i32) -> Option<Rc<Leader>> {
+        let known = self.known.leaders.borrow().get(&id).cloned();
+        let listed = || self.metadata.image().endpoint(id, self.config.inter_broker_listener).cloned();
+        known.or_else(|| Some(self.meet(id, listed()?)))
+    }
+
+    /// `number` is that of the fetcher, for the client id.
+    async fn connect(&self, leader: &Leader, number: u16) -> io::Result<Peer> {
+        let endpoint = leader.endpoint.borrow().clone();
+        let client_id = format!("broker-{}-fetcher-{number}", self.broker_id());
+        let timeout = self.config.follower.request_timeout;
+        let connected = Peer::connect(&self.io, &self.connector, &endpoint, &client_id, timeout).await;
+        // Look up the leader's address again: if its listener is reconfigured at runtime, no LeaderAndIsr announces that.
+        if connected.is_err()
+            && *leader.endpoint.borrow() == endpoint
+            && let Some(current) =
+                self.metadata.image().endpoint(leader.id, self.config.inter_broker_listener)
+        {
+            leader.endpoint.replace(current.clone());
+        }
+        connected
+    }
+
     fn broker_id(&self) -> i32 {
         self.metadata.image().broker.id
     }

@@ -1,7 +1,7 @@
 //! Recovers from OFFSET_MOVED_TO_TIERED_STORAGE: the follower restarts its log after a remote segment, with that segment's
 //! leader epochs and producer snapshot, and fetches only the rest.
 //!
-//! This runs in a task and on a connection of its own, so a slow store delays no other partition. The replica's lock is held
+//! This runs on the owning shard, in a task and on a connection of its own, so a slow store delays no other partition. The replica's lock is held
 //! only after the download, and a role change cancels the download.
 
 use std::rc::Rc;
@@ -14,10 +14,10 @@ use thalweg_engine_core::unit::Offset;
 use thalweg_net::Peer;
 use thalweg_runtime::first_of;
 
-use super::request::{
-    self, LOCAL_START, LOG_START, OFFSET_FOR_LEADER_EPOCH, PENDING_UPLOAD, PartitionFetch, Query,
-};
-use super::{Context, Fetcher, task};
+use super::home::Division;
+use super::position::PartitionFetch;
+use super::request::{self, LOCAL_START, LOG_START, OFFSET_FOR_LEADER_EPOCH, PENDING_UPLOAD, Query};
+use super::{Context, Leader};
 use crate::bounds::REMOTE_RESTART_BACKOFF;
 use crate::tier::{RemoteState, RemoteTier, SegmentEnd};
 
@@ -52,32 +52,33 @@ pub(super) async fn truncate(log: &Rc<Log>, end: Offset) -> Result<(), AppendErr
 }
 
 /// Takes the replica out of the fetch requests until its log has been restarted, or that has failed.
-pub(super) fn start(context: &Rc<Context>, fetcher: &Rc<Fetcher>, fetch: &PartitionFetch) {
-    let fetch = PartitionFetch::new(Rc::clone(&fetch.replica), fetch.leader_epoch);
-    if !fetch.is_current() || !fetch.replica.begin_remote_restart(fetch.leader_epoch) {
+pub(super) fn start(context: &Rc<Context>, fetch: &PartitionFetch) {
+    let leader_epoch = fetch.position.leader_epoch;
+    let fetch = PartitionFetch::new(Rc::clone(&fetch.replica), leader_epoch);
+    let Some(leader) = fetch.replica.followed_leader().and_then(|id| context.leader(id)) else { return };
+    if !fetch.is_current() || !fetch.replica.begin_remote_restart(leader_epoch) {
         return;
     }
-    let (io, context, fetcher) = (&context.io, Rc::clone(context), Rc::clone(fetcher));
+    let (io, context) = (&context.io, Rc::clone(context));
     let restart = async move {
-        if let Err(error) = restart(&context, &fetcher, &fetch).await {
+        if let Err(error) = restart(&context, &leader, &fetch).await {
             let name = fetch.replica.name();
             if context.restart_failures.due(name.topic.clone(), context.io.now()).is_some() {
                 tracing::warn!(
                     event = "remote_state_failed",
                     "Error building remote log auxiliary state for {name} from leader {}: {error}. The replica cannot catch up \
                      until this succeeds. Retrying.",
-                    fetcher.leader
+                    leader.id
                 );
             }
             context.io.sleep(context.config.follower.backoff.max(REMOTE_RESTART_BACKOFF)).await;
         }
-        fetch.replica.end_remote_restart(fetch.leader_epoch);
-        fetcher.schedule.touch(fetch.replica.id());
+        fetch.replica.end_remote_restart(leader_epoch);
     };
     io.spawn("remote log state", restart).detach();
 }
 
-async fn restart(context: &Context, fetcher: &Fetcher, fetch: &PartitionFetch) -> Result<(), String> {
+async fn restart(context: &Context, leader: &Leader, fetch: &PartitionFetch) -> Result<(), String> {
     let replica = &fetch.replica;
     let tier = context.tier.get().ok_or("tiered storage is not enabled on this broker")?;
     let mut found = None;
@@ -86,7 +87,7 @@ async fn restart(context: &Context, fetcher: &Fetcher, fetch: &PartitionFetch) -
             replica.changed().await;
         }
     };
-    first_of(role_changed, async { found = Some(find(context, fetcher, fetch, &*tier).await) }).await;
+    first_of(role_changed, async { found = Some(find(context, leader, fetch, &*tier).await) }).await;
     let outcome = match found {
         None | Some(Ok(None)) => return Ok(()),
         Some(Ok(Some(restart))) => install(fetch, restart).await,
@@ -113,14 +114,15 @@ async fn install(fetch: &PartitionFetch, restart: Restart) -> Result<(), String>
 /// None if the leader's disk has the records that the follower needs next.
 async fn find(
     context: &Context,
-    fetcher: &Fetcher,
+    leader: &Leader,
     fetch: &PartitionFetch,
     tier: &dyn RemoteTier,
 ) -> Result<Option<Restart>, String> {
-    let _permit = fetcher.restarts.acquire(1).await;
+    let _permit = leader.restarts.acquire(1).await;
+    let number = Division::current(context).number_of(context.id);
     let attempt = async |query| {
-        let peer = task::connect(context, fetcher).await.map_err(|error| error.to_string())?;
-        Leader { context, fetch, peer }.find_segment(tier, query).await
+        let peer = context.connect(leader, number).await.map_err(|error| error.to_string())?;
+        Inquiry { context, fetch, peer }.find_segment(tier, query).await
     };
     let found = query_in_turn(skips_uploaded(context, fetch), attempt).await?;
     let Some((log_start, end)) = found else { return Ok(None) };
@@ -146,13 +148,13 @@ async fn query_in_turn<T>(
 }
 
 /// A connection to the partition's leader.
-struct Leader<'a> {
+struct Inquiry<'a> {
     context: &'a Context,
     fetch: &'a PartitionFetch,
     peer: Peer,
 }
 
-impl Leader<'_> {
+impl Inquiry<'_> {
     /// The leader's log start, and the first segment of its history that reaches the offset which `query` selects.
     async fn find_segment(
         &mut self,
@@ -161,7 +163,7 @@ impl Leader<'_> {
     ) -> Result<Option<(Offset, SegmentEnd)>, String> {
         let offset = self.offset(query).await?;
         let log_start = self.offset(LOG_START).await?;
-        if offset <= log_start.max(self.fetch.offset()) {
+        if offset <= log_start.max(self.fetch.position.stored) {
             return Ok(None);
         }
         for end in tier.segments_reaching(self.fetch.replica.id(), offset.get()).await? {
@@ -174,7 +176,8 @@ impl Leader<'_> {
 
     async fn offset(&mut self, query: Query) -> Result<Offset, String> {
         let failed = |cause: String| format!("ListOffsets for timestamp {} failed: {cause}", query.0);
-        let listed = request::leader_offset(self.context, &mut self.peer, self.fetch, query).await;
+        let (topic, position) = (&self.fetch.replica.name().topic, &self.fetch.position);
+        let listed = request::leader_offset(self.context, &mut self.peer, topic, position, query).await;
         listed.map_err(|error| failed(error.to_string()))?.map_err(|error| failed(error.to_string()))
     }
 
@@ -185,7 +188,12 @@ impl Leader<'_> {
             return Ok(true);
         }
         let (key, version) = OFFSET_FOR_LEADER_EPOCH;
-        let request = request::epoch_end(self.context, self.fetch, end.last_epoch);
+        let request = request::epoch_end(
+            self.context,
+            &self.fetch.replica.name().topic,
+            &self.fetch.position,
+            end.last_epoch,
+        );
         let response = self.peer.client_request(key, version, &request).await;
         let failed = |cause: String| format!("OffsetForLeaderEpoch failed: {cause}");
         let response: OffsetForLeaderEpochResponse = response.map_err(|error| failed(error.to_string()))?;

@@ -1,7 +1,6 @@
 //! The requests that a follower sends to its leader.
 
 use std::io;
-use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic, ReplicaState};
@@ -12,12 +11,13 @@ use kafka_protocol::messages::{BrokerId, FetchRequest, OffsetForLeaderEpochReque
 use kafka_protocol::protocol::StrBytes;
 use thalweg_engine_core::unit::Offset;
 use thalweg_net::{NamedPartition, Peer, listed_offset};
+use thalweg_protocol::fetch::SEND_FROM_TAG;
 
 use super::Context;
+use super::position::Position;
 use super::schedule::Class;
 use super::session::Update;
 use crate::bounds::CATCH_UP_BYTES;
-use crate::replica::Replica;
 
 /// API key and version, as in Kafka 3.2.0. This version names topics by id.
 const FETCH: (i16, i16) = (1, 13);
@@ -41,48 +41,19 @@ pub(super) const LOCAL_START: Query = (-4, 8);
 /// The first offset that is not uploaded yet (KIP-1023).
 pub(super) const PENDING_UPLOAD: Query = (-6, 11);
 
-/// One partition of a Fetch request.
-#[derive(Clone)]
-pub(super) struct PartitionFetch {
-    pub replica: Rc<Replica>,
-    pub leader_epoch: i32,
-    /// The fetch offset, and the epoch of the log's last batch.
-    position: (Offset, i32),
-    log_start: Offset,
-}
-
-impl PartialEq for PartitionFetch {
-    fn eq(&self, other: &PartitionFetch) -> bool {
-        Rc::ptr_eq(&self.replica, &other.replica)
-            && (self.leader_epoch, self.position, self.log_start)
-                == (other.leader_epoch, other.position, other.log_start)
-    }
-}
-
-impl PartitionFetch {
-    pub(super) fn new(replica: Rc<Replica>, leader_epoch: i32) -> PartitionFetch {
-        let (position, log_start) = (position(&replica), replica.log().durable_log_start());
-        PartitionFetch { replica, leader_epoch, position, log_start }
-    }
-
-    pub(super) fn offset(&self) -> Offset {
-        self.position.0
-    }
-
-    /// Whether the role and the log are unchanged since the request was sent. Applying a stale response would
-    /// truncate records that have since been fetched and acknowledged.
-    pub(super) fn is_current(&self) -> bool {
-        self.replica.follows_in(self.leader_epoch) && position(&self.replica) == self.position
-    }
-}
-
-fn position(replica: &Replica) -> (Offset, i32) {
-    (replica.verified_up_to(replica.log().committed()), replica.log().last_epoch())
-}
-
 /// Builds the Fetch request. Returns it with its API key and version.
-pub(super) fn fetch(context: &Context, update: &Update, class: Class) -> ((i16, i16), FetchRequest) {
-    let (request, id) = (anonymous_fetch(context, update, class), BrokerId(context.broker_id()));
+pub(super) fn fetch(
+    context: &Context,
+    update: &Update,
+    class: Class,
+    allows_ahead: bool,
+) -> ((i16, i16), FetchRequest) {
+    let (mut request, id) = (anonymous_fetch(context, update, class), BrokerId(context.broker_id()));
+    if allows_ahead && update.changed.iter().any(|position| position.ahead.is_some()) {
+        let send_from = update.changed.iter().map(|position| position.ahead.unwrap_or(position.stored));
+        let field = send_from.flat_map(|offset| offset.get().to_be_bytes()).collect();
+        request = request.with_max_wait_ms(0).with_unknown_tagged_field(SEND_FROM_TAG.into(), field);
+    }
     match context.membership.as_ref().filter(|membership| membership.follows_metadata_log()) {
         Some(membership) => {
             let state =
@@ -103,18 +74,18 @@ fn anonymous_fetch(context: &Context, update: &Update, class: Class) -> FetchReq
         Class::Active | Class::Idle => (config.partition_bytes_max, config.response_bytes_max),
     };
     let mut topics: Vec<FetchTopic> = Vec::new();
-    for PartitionFetch { replica, leader_epoch, position, log_start } in &update.changed {
+    for position in &update.changed {
         let partition = FetchPartition::default()
-            .with_partition(replica.id().index)
-            .with_current_leader_epoch(*leader_epoch)
-            .with_fetch_offset(position.0.get())
-            .with_last_fetched_epoch(position.1)
-            .with_log_start_offset(log_start.get())
+            .with_partition(position.id.index)
+            .with_current_leader_epoch(position.leader_epoch)
+            .with_fetch_offset(position.stored.get())
+            .with_last_fetched_epoch(position.last_epoch)
+            .with_log_start_offset(position.log_start.get())
             .with_partition_max_bytes(partition_bytes_max);
-        match topics.last_mut().filter(|topic| topic.topic_id == replica.id().topic) {
+        match topics.last_mut().filter(|topic| topic.topic_id == position.id.topic) {
             Some(topic) => topic.partitions.push(partition),
             None => {
-                let topic = FetchTopic::default().with_topic_id(replica.id().topic);
+                let topic = FetchTopic::default().with_topic_id(position.id.topic);
                 topics.push(topic.with_partitions(vec![partition]));
             }
         }
@@ -137,11 +108,12 @@ fn anonymous_fetch(context: &Context, update: &Update, class: Class) -> FetchReq
 pub(super) async fn leader_offset(
     context: &Context,
     peer: &mut Peer,
-    fetch: &PartitionFetch,
+    topic: &str,
+    position: &Position,
     (timestamp, version): Query,
 ) -> io::Result<Result<Offset, ResponseError>> {
-    let partition = NamedPartition { topic: &fetch.replica.name().topic, index: fetch.replica.id().index };
-    let request = partition.list_offsets(BrokerId(context.broker_id()), fetch.leader_epoch, timestamp);
+    let partition = NamedPartition { topic, index: position.id.index };
+    let request = partition.list_offsets(BrokerId(context.broker_id()), position.leader_epoch, timestamp);
     let versions = (version, version.min(LIST_OFFSETS_LAYOUT_MAX));
     Ok(listed_offset(&peer.client_request_as(LIST_OFFSETS.0, versions, &request).await?).map(Offset::new))
 }
@@ -149,13 +121,14 @@ pub(super) async fn leader_offset(
 /// Asks where `epoch` ends in the leader's log.
 pub(super) fn epoch_end(
     context: &Context,
-    fetch: &PartitionFetch,
+    topic: &str,
+    position: &Position,
     epoch: i32,
 ) -> OffsetForLeaderEpochRequest {
-    let name = TopicName(StrBytes::from_string(fetch.replica.name().topic.clone()));
+    let name = TopicName(StrBytes::from_string(topic.to_owned()));
     let partition = OffsetForLeaderPartition::default()
-        .with_partition(fetch.replica.id().index)
-        .with_current_leader_epoch(fetch.leader_epoch)
+        .with_partition(position.id.index)
+        .with_current_leader_epoch(position.leader_epoch)
         .with_leader_epoch(epoch);
     let topic = OffsetForLeaderTopic::default().with_topic(name).with_partitions(vec![partition]);
     OffsetForLeaderEpochRequest::default()

@@ -1,54 +1,131 @@
-//! Applies one partition of a Fetch response to the follower's log: append or truncate, then the high watermark and the log start
+//! Applies a Fetch response on the owning shards. For each partition: append or truncate, then the high watermark and the log start
 //! offset.
 
 use std::ops::Range;
 use std::rc::Rc;
+use std::time::Duration;
 
+use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::fetch_response::PartitionData;
 use thalweg_engine_core::error::AppendError;
-use thalweg_engine_core::log::EpochEnd;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::log::{EpochEnd, Upcoming};
 use thalweg_engine_core::unit::Offset;
+use thalweg_runtime::{join_in_batches, scatter};
 
-use super::request::PartitionFetch;
+use super::out_of_range::Reset;
+use super::position::{PartitionFetch, Position, Readiness, readiness};
 use super::{Context, remote};
+use crate::bounds::IDLE_RESULTS_PER_TURN;
 use crate::divergence::truncation_offset;
 use crate::replica::{Locked, Replica};
+
+/// How a response is applied.
+#[derive(Clone, Copy)]
+pub(super) struct Manner {
+    pub leader: i32,
+    /// The shard's other tasks run in between.
+    pub takes_turns: bool,
+    /// The fetcher [does not wait](super::ahead) for the commit.
+    pub goes_ahead: bool,
+}
+
+/// What a response has done to one partition.
+pub(super) struct Applied {
+    pub id: PartitionId,
+    pub next: Next,
+    /// How many records the log has grown by, and how many it is still behind.
+    pub copied: i64,
+    pub lag: i64,
+    pub readiness: Readiness,
+}
 
 /// What the fetcher does with a partition after a response.
 pub(super) enum Next {
     Continue,
     /// The result is for an outdated position. The leader may have recorded that last, so the current one must be sent again.
     Repeat,
-    /// Fetch again after a backoff: the error is transient, or the controller is about to change the role.
-    BackOff,
+    /// Fetch again after this time: the error is transient, or the controller is about to change the role.
+    BackOff(Duration),
     /// The fetch offset is out of the leader's range.
-    ResetOffset,
-    /// The records at the fetch offset are in tiered storage.
-    RestartAfterRemote,
+    ResetOffset(Box<Reset>),
 }
 
-pub(super) async fn apply(context: &Context, fetch: &PartitionFetch, data: PartitionData) -> Next {
+pub(super) fn record_bytes(data: &PartitionData) -> usize {
+    data.records.as_ref().map_or(0, Bytes::len)
+}
+
+/// Leaves out the partitions of a shard that has shut down.
+pub(super) async fn apply_all(
+    context: &Rc<Context>,
+    manner: Manner,
+    results: Vec<(Position, PartitionData)>,
+) -> impl Iterator<Item = Applied> + use<> {
+    let routed = results
+        .into_iter()
+        .map(|(position, data)| (context.owning_shard(position.id), (manner, position, data)));
+    scatter(context, routed.collect(), apply_here).await.into_iter().flatten()
+}
+
+async fn apply_here(context: Rc<Context>, results: Vec<(Manner, Position, PartitionData)>) -> Vec<Applied> {
+    let takes_turns = results.first().is_some_and(|(manner, ..)| manner.takes_turns);
+    let results = context.storage.prefetching(results, |(_, position, data)| {
+        let records = data.records.as_deref().filter(|records| !records.is_empty());
+        (position.id, records.map_or(Upcoming::Commit, Upcoming::Append))
+    });
+    let context = &context;
+    let mut applying = results.map(|(manner, position, data)| async move {
+        let id = position.id;
+        let Some(fetch) = PartitionFetch::find(context, position) else {
+            let readiness = readiness(context, manner.leader, context.table.get(id));
+            return Applied { id, next: Next::Repeat, copied: 0, lag: 0, readiness };
+        };
+        let end = fetch.replica.log().end();
+        let next = apply(context, &fetch, data, manner.goes_ahead).await;
+        let (copied, lag) = (fetch.replica.log().end() - end, fetch.replica.lag());
+        Applied { id, next, copied, lag, readiness: readiness(context, manner.leader, Some(fetch.replica)) }
+    });
+    let at_once = if takes_turns { IDLE_RESULTS_PER_TURN } else { usize::MAX };
+    let mut applied = join_in_batches(applying.by_ref().take(at_once), at_once).await;
+    while applying.size_hint().0 > 0 {
+        context.io.yield_now().await;
+        applied.extend(join_in_batches(applying.by_ref().take(at_once), at_once).await);
+    }
+    applied
+}
+
+async fn apply(context: &Rc<Context>, fetch: &PartitionFetch, data: PartitionData, goes_ahead: bool) -> Next {
     let replica = &fetch.replica;
+    let back_off = || Next::BackOff(context.next_backoff(replica));
     let locked = replica.lock().await;
     if !fetch.is_current() {
         return Next::Repeat;
     }
     match ResponseError::try_from_code(data.error_code) {
         None => (),
-        Some(ResponseError::OffsetOutOfRange) => return Next::ResetOffset,
-        Some(ResponseError::OffsetMovedToTieredStorage) => return Next::RestartAfterRemote,
+        Some(ResponseError::OffsetOutOfRange) => {
+            return Next::ResetOffset(Box::new(Reset::of(context, fetch)));
+        }
+        Some(ResponseError::OffsetMovedToTieredStorage) => {
+            remote::start(context, fetch);
+            return if replica.is_restarting_in(fetch.position.leader_epoch) {
+                Next::Continue
+            } else {
+                back_off()
+            };
+        }
         Some(error) => {
             tracing::debug!("Fetching {} from its leader failed with {error}. Retrying.", replica.name());
-            return Next::BackOff;
+            return back_off();
         }
     }
     let log = replica.log();
     if !locked.accept_response() {
-        return Next::BackOff;
+        return back_off();
     }
+    context.record_fetched_bytes(replica, record_bytes(&data));
     let diverging = data.diverging_epoch;
-    context.record_fetched_bytes(replica, data.records.as_ref().map_or(0, |records| records.len()));
     let diverges = diverging.epoch >= 0 || diverging.end_offset >= 0;
     let offsets = Offset::range(data.log_start_offset..data.high_watermark);
     let is_unverifiable = ends_unverifiably(fetch, offsets.start);
@@ -61,7 +138,7 @@ pub(super) async fn apply(context: &Context, fetch: &PartitionFetch, data: Parti
     } else if is_unverifiable {
         Box::pin(truncate(fetch, &locked, log.end(), offsets.start)).await
     } else {
-        locked.append(data.records.unwrap_or_default(), offsets.start).await
+        locked.append(data.records.unwrap_or_default(), offsets.start, goes_ahead).await
     };
     if let Err(error) = outcome {
         locked.note_failure(&error);
@@ -69,7 +146,7 @@ pub(super) async fn apply(context: &Context, fetch: &PartitionFetch, data: Parti
             // A deletion may be what frees a full disk.
             follow_offsets(context, replica, &offsets).await;
         }
-        return Next::BackOff;
+        return back_off();
     }
     locked.note_success(offsets.end);
     if diverges || is_unverifiable {
@@ -78,7 +155,7 @@ pub(super) async fn apply(context: &Context, fetch: &PartitionFetch, data: Parti
     }
     follow_offsets(context, replica, &offsets).await;
     if offsets.end == log.end() {
-        log.note_epoch_if_emptied(fetch.leader_epoch);
+        log.note_epoch_if_emptied(fetch.position.leader_epoch);
     }
     if locked.note_agreement() {
         context.tier.replica_changed(replica.id());
@@ -103,7 +180,7 @@ fn ends_unverifiably(fetch: &PartitionFetch, leader_start: Offset) -> bool {
     !fetch.replica.agrees_with_leader()
         && log.end() <= leader_start
         && log.high_watermark() < log.end()
-        && log.last_epoch() < fetch.leader_epoch
+        && log.last_epoch() < fetch.position.leader_epoch
 }
 
 /// Truncates the log to `end`, and fully if the leader cannot verify the rest. The leader has deleted those offsets anyway, but

@@ -1,18 +1,21 @@
 //! Keeps a connection's session in step with the partitions that it should fetch.
 //!
-//! Before a request, it looks only at the partitions of the last response, and at those whose class has changed or whose backoff
-//! has ended. It looks at all of them after any change of a role or a log directory, so that no request speaks for a replica that
-//! no longer follows, and otherwise once a second. For idle partitions, of which there may be thousands, it takes turns with other tasks,
-//! and the check of each second covers only the next slice of them.
+//! A response brings the new positions of its partitions. Before a request, the owning shards are asked only about the partitions whose
+//! class has changed or whose backoff has ended. They are asked about all after any change of a role or a log directory, so that a replica
+//! that no longer follows leaves the session, and otherwise once a second. For idle partitions, of which there may be thousands, the work
+//! takes turns with other tasks, and the check of each second covers only the next slice of them.
 
-use thalweg_engine_core::id::{ByPartition, PartitionId};
+use std::rc::Rc;
+
+use thalweg_engine_core::id::{ByPartition, PartitionId, ShardId};
 use thalweg_engine_core::io::Monotonic;
 use thalweg_runtime::Turns;
 
-use super::request::PartitionFetch;
+use super::Context;
+use super::home::{Division, Fetcher};
+use super::position::{self, Position, Readiness};
 use super::schedule::Class;
 use super::session::Session;
-use super::{Context, Fetcher};
 use crate::bounds::{
     ACTIVE_PARTITION_WINDOW, FULL_FETCH_CHECK_INTERVAL, IDLE_PARTITIONS_PER_CHECK, THROTTLED_BACKOFF,
 };
@@ -22,18 +25,28 @@ pub(super) struct Selection {
     /// Partitions that are left out of requests, and until when.
     delayed: ByPartition<Monotonic>,
     /// The partitions of the last response.
-    answered: Vec<PartitionId>,
-    /// When it last looked at all partitions, with the table's version and the number of failed log directories then.
-    last_full: Option<(Monotonic, (u64, usize))>,
+    answered: Vec<(PartitionId, Readiness)>,
+    /// When it last looked at all partitions, and in what circumstances.
+    last_full: Option<(Monotonic, Circumstances)>,
+    /// The shards that the fetcher serves, in order.
+    served: Vec<ShardId>,
     /// The last idle partition of the last slice.
     slice_end: Option<PartitionId>,
+}
+
+/// What concerns all partitions if it changes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Circumstances {
+    roles_version: u64,
+    failed_directories: usize,
+    division: Division,
 }
 
 /// Why more partitions are looked at than those with news.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Check {
     Periodic,
-    /// A role or a log directory has changed.
+    /// The [`Circumstances`] have changed.
     Changed,
 }
 
@@ -44,13 +57,14 @@ impl Selection {
             delayed: ByPartition::default(),
             answered: Vec::new(),
             last_full: None,
+            served: Vec::new(),
             slice_end: None,
         }
     }
 
     /// Notes that a response has been applied to a partition.
-    pub(super) fn note_answered(&mut self, id: PartitionId) {
-        self.answered.push(id);
+    pub(super) fn note_answer(&mut self, id: PartitionId, readiness: Readiness) {
+        self.answered.push((id, readiness));
     }
 
     pub(super) fn delay(&mut self, id: PartitionId, until: Monotonic) {
@@ -65,7 +79,7 @@ impl Selection {
     /// Brings `session` up to date for the next request.
     pub(super) async fn update(
         &mut self,
-        context: &Context,
+        context: &Rc<Context>,
         fetcher: &Fetcher,
         session: &mut Session,
         now: Monotonic,
@@ -73,9 +87,9 @@ impl Selection {
         let ended = self.delayed.extract_if(|_, until| *until <= now);
         let mut confirmed: Vec<PartitionId> = ended.map(|(id, _)| id).collect();
         let mut rechecked = Vec::new();
-        if let Some(check) = self.due_check(context, now) {
-            let mut all = self.all(context, fetcher, now);
-            all.extend(session.members().map(|fetch| fetch.replica.id()));
+        if let Some(check) = self.due_check(context, fetcher, now).await {
+            let mut all = self.all(context, fetcher, now).await;
+            all.extend(session.members().map(|position| position.id));
             if self.class == Class::Idle {
                 all.sort_unstable();
                 all.dedup();
@@ -91,48 +105,52 @@ impl Selection {
         }
         confirmed.sort_unstable();
         confirmed.dedup();
-        let (event_loop, version) =
-            ((self.class == Class::Idle).then_some(&context.io), context.table.version());
+        let touched = Vec::from_iter(fetcher.schedule.take_touched(self.class));
+        let asked = [&rechecked[..], &touched, &confirmed].concat();
+        let found = position::look_up(context, fetcher.id.leader, &asked).await;
+        let event_loop = (self.class == Class::Idle).then_some(&context.io);
         let mut turns = Turns::new(&event_loop);
-        for id in std::mem::take(&mut self.answered).into_iter().chain(rechecked) {
-            session.set(id, self.wanted(context, fetcher, id, now));
+        for (id, readiness) in
+            std::mem::take(&mut self.answered).into_iter().chain(asked.into_iter().zip(found))
+        {
+            session.set(id, self.wanted(context, fetcher, id, readiness, now));
             turns.step().await;
         }
-        for id in fetcher.schedule.take_touched(self.class) {
-            session.set(id, self.wanted(context, fetcher, id, now));
-            session.repeat(id);
-            turns.step().await;
-        }
-        for id in confirmed {
-            session.set(id, self.wanted(context, fetcher, id, now));
-            session.confirm(id);
-            turns.step().await;
-        }
-        // Roles have changed between the turns. The next update looks at all partitions again.
-        if context.table.version() != version {
-            let stale = session.members().filter(|fetch| !fetch.replica.follows_in(fetch.leader_epoch));
-            for id in Vec::from_iter(stale.map(|fetch| fetch.replica.id())) {
-                session.set(id, None);
-            }
-        }
+        touched.into_iter().for_each(|id| session.repeat(id));
+        confirmed.into_iter().for_each(|id| session.confirm(id));
     }
 
-    fn due_check(&mut self, context: &Context, now: Monotonic) -> Option<Check> {
-        let failed = context.storage.volumes().iter().filter(|volume| !volume.takes_new_logs()).count();
-        let state = (context.table.version(), failed);
-        let check = match self.last_full.filter(|(_, last)| *last == state) {
+    async fn due_check(&mut self, context: &Rc<Context>, fetcher: &Fetcher, now: Monotonic) -> Option<Check> {
+        let circumstances = Circumstances {
+            roles_version: context.table.version(),
+            failed_directories: context
+                .storage
+                .volumes()
+                .iter()
+                .filter(|volume| !volume.takes_new_logs())
+                .count(),
+            division: Division::current(context),
+        };
+        let check = match self.last_full.filter(|(_, last)| *last == circumstances) {
             None => Check::Changed,
             // The throttle may stop a lagging partition at any time.
             Some(_) if self.class == Class::Lagging => Check::Periodic,
             Some((at, _)) if now.since(at) >= FULL_FETCH_CHECK_INTERVAL => Check::Periodic,
             Some(_) => return None,
         };
-        self.last_full = Some((now, state));
+        let before = self.last_full.replace((now, circumstances));
+        if before.is_none_or(|(_, before)| before.division != circumstances.division) {
+            self.served = circumstances.division.served(fetcher.id, context.id);
+            // Only this connection never stops looking. Its first look counts too, since the division may be newer than the fetcher.
+            if self.class == Class::Idle {
+                context.divide_again(&fetcher.leader).await;
+            }
+        }
         Some(check)
     }
 
     /// All partitions that may be of this class.
-    fn all(&self, context: &Context, fetcher: &Fetcher, now: Monotonic) -> Vec<PartitionId> {
+    async fn all(&self, context: &Rc<Context>, fetcher: &Fetcher, now: Monotonic) -> Vec<PartitionId> {
         match self.class {
             Class::Active => fetcher.schedule.busy(),
             Class::Lagging => fetcher.schedule.lagging(),
@@ -140,35 +158,34 @@ impl Selection {
                 fetcher
                     .schedule
                     .expire(ACTIVE_PARTITION_WINDOW.max(2 * context.config.follower.wait_max), now);
-                context.table.followers_of(fetcher.leader)
+                position::followers_of(context, fetcher.id.leader, &self.served).await
             }
         }
     }
 
-    /// None unless the partition is of this class, and is not throttled, backing off, restarting from tiered storage or in a failed
-    /// log directory.
+    /// None unless the partition is of this fetcher and class, is ready, and is not backing off.
     fn wanted(
         &mut self,
         context: &Context,
         fetcher: &Fetcher,
         id: PartitionId,
+        readiness: Readiness,
         now: Monotonic,
-    ) -> Option<PartitionFetch> {
-        let Some((replica, leader_epoch)) = context.table.follower_of(fetcher.leader, id) else {
+    ) -> Option<Position> {
+        if matches!(readiness, Readiness::Gone)
+            || self.served.binary_search(&context.owning_shard(id)).is_err()
+        {
             fetcher.schedule.remove(id);
             return None;
-        };
+        }
         if !fetcher.schedule.claim(self.class, id) {
             return None;
         }
-        // A KRaft controller removes the replicas of a failed directory from their ISRs only once. A later fetch
-        // would put the replica of an idle partition back into the ISR permanently.
-        let has_failed = context.follows_metadata_log() && !replica.log().volume().takes_new_logs();
-        if has_failed || context.is_throttled(&replica) {
+        let Readiness::Ready(position) = readiness else {
             self.delayed.entry(id).or_insert(now.after(THROTTLED_BACKOFF));
-        }
-        let is_due = !self.delayed.contains_key(&id) && !replica.is_restarting_in(leader_epoch);
-        is_due.then(|| PartitionFetch::new(replica, leader_epoch))
+            return None;
+        };
+        (!self.delayed.contains_key(&id)).then_some(position)
     }
 }
 

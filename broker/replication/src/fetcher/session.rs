@@ -12,7 +12,7 @@ use kafka_protocol::messages::fetch_response::PartitionData;
 use thalweg_engine_core::id::{ByPartition, PartitionId};
 use thalweg_protocol::fetch::{FINAL_EPOCH, INITIAL_EPOCH, next_session_epoch};
 
-use super::request::PartitionFetch;
+use super::position::Position;
 use super::schedule::{Class, Schedule};
 
 #[derive(Default)]
@@ -28,7 +28,7 @@ pub(super) struct Session {
 }
 
 struct Member {
-    fetch: PartitionFetch,
+    position: Position,
     /// The high watermark and the log start offset in the leader's last result, unless that was an error.
     leader_offsets: Option<(i64, i64)>,
 }
@@ -37,7 +37,7 @@ struct Member {
 pub(super) struct Update {
     pub session_id: i32,
     pub session_epoch: i32,
-    pub changed: Vec<PartitionFetch>,
+    pub changed: Vec<Position>,
     /// In order.
     pub forgotten: Vec<PartitionId>,
 }
@@ -47,13 +47,13 @@ impl Session {
         self.members.is_empty()
     }
 
-    pub(super) fn members(&self) -> impl Iterator<Item = &PartitionFetch> {
-        self.members.values().map(|member| &member.fetch)
+    pub(super) fn members(&self) -> impl Iterator<Item = Position> {
+        self.members.values().map(|member| member.position)
     }
 
     /// Adds, changes or removes a partition.
-    pub(super) fn set(&mut self, id: PartitionId, fetch: Option<PartitionFetch>) {
-        let Some(fetch) = fetch else {
+    pub(super) fn set(&mut self, id: PartitionId, position: Option<Position>) {
+        let Some(position) = position else {
             if self.members.remove(&id).is_some() {
                 self.pending.remove(&id);
                 self.forgotten.insert(id);
@@ -61,14 +61,14 @@ impl Session {
             return;
         };
         match self.members.get_mut(&id) {
-            Some(member) if member.fetch == fetch => return,
-            Some(member) => member.fetch = fetch,
+            Some(member) if member.position == position => return,
+            Some(member) => member.position = position,
             None => {
                 if self.forgotten.remove(&id) {
                     // The leader still has the partition, and would omit offsets that are no longer known here.
                     self.restart();
                 }
-                self.members.insert(id, Member { fetch, leader_offsets: None });
+                self.members.insert(id, Member { position, leader_offsets: None });
             }
         }
         self.pending.insert(id, true);
@@ -99,7 +99,7 @@ impl Session {
         let forgotten = std::mem::take(&mut self.forgotten);
         if let Some(session_epoch) = self.epoch {
             let sent = self.pending.iter().filter(|(_, is_sent)| **is_sent);
-            let changed = sent.filter_map(|(id, _)| Some(self.members.get(id)?.fetch.clone())).collect();
+            let changed = sent.filter_map(|(id, _)| Some(self.members.get(id)?.position)).collect();
             return Update {
                 session_id: self.id,
                 session_epoch,
@@ -107,9 +107,9 @@ impl Session {
                 forgotten: Vec::from_iter(forgotten),
             };
         }
-        let mut changed: Vec<PartitionFetch> = self.members().cloned().collect();
+        let mut changed: Vec<Position> = self.members().collect();
         // A leader fills its response in the order of the request, so the partition that has waited longest comes first.
-        changed.sort_by_cached_key(|fetch| (schedule.served_at(fetch.replica.id()), fetch.replica.id()));
+        changed.sort_by_cached_key(|position| (schedule.served_at(position.id), position.id));
         // A leader has a limited number of sessions, and one saves nothing if every partition changes with each request.
         let session_epoch =
             if class != Class::Lagging && changed.len() > 1 { INITIAL_EPOCH } else { FINAL_EPOCH };
@@ -124,7 +124,7 @@ impl Session {
     }
 
     /// Takes a response without an error of its own. Returns the results to apply, in the order of their partitions.
-    pub(super) fn results(&mut self, response: FetchResponse) -> Vec<(PartitionFetch, PartitionData)> {
+    pub(super) fn results(&mut self, response: FetchResponse) -> Vec<(Position, PartitionData)> {
         let is_incremental = self.epoch.is_some() && response.session_id == self.id;
         self.epoch =
             (response.session_id != 0).then(|| next_session_epoch(self.epoch.unwrap_or(INITIAL_EPOCH)));
@@ -137,7 +137,7 @@ impl Session {
                 member.leader_offsets =
                     (data.error_code == 0).then_some((data.high_watermark, data.log_start_offset));
                 omitted.remove(&id);
-                results.push((member.fetch.clone(), data));
+                results.push((member.position, data));
             }
         }
         let unchanged = omitted.keys().filter(|_| is_incremental).filter_map(|id| {
@@ -145,11 +145,11 @@ impl Session {
             let (high_watermark, log_start) = member.leader_offsets?;
             let data =
                 PartitionData::default().with_high_watermark(high_watermark).with_log_start_offset(log_start);
-            Some((member.fetch.clone(), data))
+            Some((member.position, data))
         });
         results.extend(unchanged);
-        results.sort_by_key(|(fetch, _)| fetch.replica.id());
-        results.dedup_by_key(|(fetch, _)| fetch.replica.id());
+        results.sort_by_key(|(position, _)| position.id);
+        results.dedup_by_key(|(position, _)| position.id);
         results
     }
 }

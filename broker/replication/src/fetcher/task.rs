@@ -6,24 +6,34 @@ use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::FetchResponse;
+use kafka_protocol::messages::fetch_response::PartitionData;
 use thalweg_engine_core::io::Monotonic;
-use thalweg_engine_core::log::Upcoming;
-use thalweg_net::Endpoint;
-use thalweg_net::Peer;
-use thalweg_runtime::join_in_batches;
+use thalweg_net::{Endpoint, Peer};
 
+use super::home::Fetcher;
 use super::pace::Pace;
-use super::request::{self, PartitionFetch};
-use super::response::{self, Next};
+use super::position::Position;
+use super::response::{self, Applied, Manner, Next, record_bytes};
 use super::schedule::Class;
 use super::selection::Selection;
 use super::session::Session;
-use super::{Context, Fetcher, out_of_range, remote};
+use super::{Context, ahead, out_of_range, request};
 use crate::bounds::{
-    CONNECTOR_CHECK_INTERVAL, FETCHER_IDLE_MAX, IDLE_PARTITIONS_PER_CHECK, IDLE_RESULTS_PER_TURN,
-    THROTTLED_BACKOFF,
+    CONNECTOR_CHECK_INTERVAL, FETCHER_IDLE_MAX, IDLE_PARTITIONS_PER_CHECK, THROTTLED_BACKOFF,
 };
-use crate::replica::Replica;
+
+struct Connection {
+    peer: Peer,
+    /// Whether the leader lets this follower fetch [`ahead`]. None until that has mattered.
+    allows_ahead: Option<bool>,
+}
+
+/// What one response has done for its partitions, in records.
+#[derive(Default)]
+struct Progress {
+    copied: i64,
+    lag: i64,
+}
 
 pub(super) async fn run(context: Rc<Context>, fetcher: Rc<Fetcher>, class: Class) {
     let (io, backoff) = (&context.io, context.config.follower.backoff);
@@ -31,7 +41,7 @@ pub(super) async fn run(context: Rc<Context>, fetcher: Rc<Fetcher>, class: Class
     while context.connector.is_pending() {
         io.sleep(CONNECTOR_CHECK_INTERVAL).await;
     }
-    let mut peer: Option<Peer> = None;
+    let mut connection: Option<Connection> = None;
     let (mut selection, mut session) = (Selection::new(class), Session::default());
     let mut pace = Pace::default();
     loop {
@@ -45,7 +55,7 @@ pub(super) async fn run(context: Rc<Context>, fetcher: Rc<Fetcher>, class: Class
                 (Class::Active | Class::Lagging, None) => {
                     changed.await;
                     if io.now().since(now) > FETCHER_IDLE_MAX {
-                        peer = None;
+                        connection = None;
                     }
                 }
                 // Wake up after a timeout too, because a partition's backoff may have ended.
@@ -53,21 +63,17 @@ pub(super) async fn run(context: Rc<Context>, fetcher: Rc<Fetcher>, class: Class
             }
             continue;
         }
-        let end = |replica: &Replica| replica.log().end().get();
-        let ends_before = (class == Class::Lagging).then(|| sum(&session, end));
-        let is_reused = peer.is_some();
-        match fetch(&context, &fetcher, &mut peer, &mut session, &mut selection, class).await {
-            Ok(()) => {
+        let is_reused = connection.is_some();
+        match fetch(&context, &fetcher, &mut connection, &mut session, &mut selection, class).await {
+            Ok(Progress { copied, lag }) => {
                 fetcher.report_success(class);
-                if let Some(ends_before) = ends_before {
-                    let copied = sum(&session, end) - ends_before;
-                    let lag = sum(&session, Replica::lag);
+                if class == Class::Lagging {
                     let finished = io.now();
                     io.sleep(pace.pause(copied, lag, finished.since(now), finished)).await;
                 }
             }
             Err(error) => {
-                peer = None;
+                connection = None;
                 session.restart();
                 // A healthy leader closes idle connections (`connections.max.idle.ms`), so only a new connection's failure counts.
                 if !is_reused || !is_disconnect(&error) {
@@ -92,23 +98,69 @@ fn is_disconnect(error: &io::Error) -> bool {
     matches!(error.kind(), UnexpectedEof | ConnectionReset | ConnectionAborted | BrokenPipe)
 }
 
-fn sum(session: &Session, of: impl Fn(&Replica) -> i64) -> i64 {
-    session.members().map(|fetch| of(&fetch.replica)).sum()
-}
-
 /// Sends one Fetch request and applies its response.
 async fn fetch(
     context: &Rc<Context>,
-    fetcher: &Rc<Fetcher>,
-    peer: &mut Option<Peer>,
+    fetcher: &Fetcher,
+    connection: &mut Option<Connection>,
     session: &mut Session,
     selection: &mut Selection,
     class: Class,
-) -> io::Result<()> {
-    let peer = match peer {
-        Some(peer) => peer,
-        None => peer.insert(connect(context, fetcher).await?),
+) -> io::Result<Progress> {
+    let leader = fetcher.id.leader;
+    let connection = match connection {
+        Some(connection) => connection,
+        None => {
+            let peer = context.connect(&fetcher.leader, fetcher.id.number).await?;
+            connection.insert(Connection { peer, allows_ahead: None })
+        }
     };
+    let results = exchange(context, fetcher, connection, session, class).await?;
+    let data = || results.iter().map(|(_, data)| data);
+    let wants_ahead = class == Class::Active && ahead::may_be_cut_short(&context.config.follower, data());
+    if wants_ahead && connection.allows_ahead.is_none() {
+        connection.allows_ahead = Some(Box::pin(ahead::is_allowed(&mut connection.peer)).await?);
+    }
+    if data().any(|data| data.error_code == ResponseError::FencedLeaderEpoch.code()) {
+        context.note_fenced_by(leader);
+    }
+    for (position, _) in results.iter().filter(|(_, data)| record_bytes(data) > 0) {
+        fetcher.schedule.mark_active(position.id, context.io.cached_now());
+    }
+    let goes_ahead = wants_ahead && connection.allows_ahead == Some(true);
+    let manner = Manner { leader, takes_turns: class == Class::Idle, goes_ahead };
+    let (mut progress, mut out_of_range) = (Progress::default(), Vec::new());
+    for Applied { id, next, copied, lag, readiness } in response::apply_all(context, manner, results).await {
+        (progress.copied, progress.lag) = (progress.copied + copied, progress.lag + lag);
+        fetcher.schedule.set_lagging(id, lag > 0);
+        selection.note_answer(id, readiness);
+        match next {
+            Next::Continue => (),
+            Next::Repeat => fetcher.schedule.touch(id),
+            Next::BackOff(pause) => selection.delay(id, context.io.now().after(pause)),
+            Next::ResetOffset(reset) => out_of_range.push(reset),
+        }
+    }
+    for reset in out_of_range {
+        let id = reset.position.id;
+        fetcher.schedule.touch(id);
+        if let Some(pause) =
+            Box::pin(out_of_range::reset_offset(context, &mut connection.peer, *reset)).await?
+        {
+            selection.delay(id, context.io.now().after(pause));
+        }
+    }
+    Ok(progress)
+}
+
+/// Sends the session's next request, and returns the results to apply.
+async fn exchange(
+    context: &Context,
+    fetcher: &Fetcher,
+    connection: &mut Connection,
+    session: &mut Session,
+    class: Class,
+) -> io::Result<Vec<(Position, PartitionData)>> {
     let update = session.next_update(class, &fetcher.schedule);
     // After a failover, a request has thousands of partitions, and each of these steps takes milliseconds.
     let is_large = class == Class::Idle && update.changed.len() > IDLE_PARTITIONS_PER_CHECK;
@@ -118,85 +170,31 @@ async fn fetch(
         }
     };
     pause_if_large().await;
-    let ((key, version), request) = request::fetch(context, &update, class);
+    let ((key, version), request) =
+        request::fetch(context, &update, class, connection.allows_ahead == Some(true));
     drop(update);
     pause_if_large().await;
-    let response: FetchResponse = peer.client_request(key, version, &request).await?;
+    let response: FetchResponse = connection.peer.client_request(key, version, &request).await?;
     pause_if_large().await;
     match ResponseError::try_from_code(response.error_code) {
         None => (),
         Some(error) if session.is_lost(error) => {
-            tracing::debug!("Leader {} has ended the fetch session with {error}", fetcher.leader);
+            tracing::debug!("Leader {} has ended the fetch session with {error}", fetcher.id.leader);
             session.restart();
-            return Ok(());
+            return Ok(Vec::new());
         }
         Some(error) => return Err(io::Error::other(format!("the leader responded with {error}"))),
     }
     let results = session.results(response);
     pause_if_large().await;
-    let results = context.storage.prefetching(results, |(fetch, data)| {
-        let records = data.records.as_deref().filter(|records| !records.is_empty());
-        (fetch.replica.id(), records.map_or(Upcoming::Commit, Upcoming::Append))
-    });
-    let mut applied = results.map(|(fetch, data)| {
-        selection.note_answered(fetch.replica.id());
-        async move {
-            if data.records.as_ref().is_some_and(|records| !records.is_empty()) {
-                fetcher.schedule.mark_active(fetch.replica.id(), context.io.cached_now());
-            }
-            if data.error_code == ResponseError::FencedLeaderEpoch.code() {
-                context.note_fenced_by(fetcher.leader);
-            }
-            let next = response::apply(context, &fetch, data).await;
-            fetcher.schedule.set_lagging(fetch.replica.id(), fetch.replica.lag() > 0);
-            (fetch, next)
-        }
-    });
-    let at_once = if class == Class::Idle { IDLE_RESULTS_PER_TURN } else { usize::MAX };
-    let mut nexts: Vec<(PartitionFetch, Next)> =
-        join_in_batches(applied.by_ref().take(at_once), at_once).await;
-    while applied.size_hint().0 > 0 {
-        context.io.yield_now().await;
-        nexts.extend(join_in_batches(applied.by_ref().take(at_once), at_once).await);
-    }
-    for (fetch, mut next) in nexts {
-        if matches!(next, Next::ResetOffset) {
-            next = Box::pin(out_of_range::reset_offset(context, peer, &fetch)).await?;
-        }
-        match next {
-            Next::BackOff => {
-                selection
-                    .delay(fetch.replica.id(), context.io.now().after(context.next_backoff(&fetch.replica)));
-            }
-            Next::Repeat => fetcher.schedule.touch(fetch.replica.id()),
-            Next::RestartAfterRemote => remote::start(context, fetcher, &fetch),
-            Next::Continue | Next::ResetOffset => (),
-        }
-    }
-    Ok(())
-}
-
-pub(super) async fn connect(context: &Context, fetcher: &Fetcher) -> io::Result<Peer> {
-    let endpoint = fetcher.endpoint.borrow().clone();
-    let client_id = format!("broker-{}-fetcher-{}", context.broker_id(), context.shard_id);
-    let timeout = context.config.follower.request_timeout;
-    let connected = Peer::connect(&context.io, &context.connector, &endpoint, &client_id, timeout).await;
-    // Look up the leader's address again: if its listener is reconfigured at runtime, no LeaderAndIsr announces that.
-    if connected.is_err()
-        && *fetcher.endpoint.borrow() == endpoint
-        && let Some(current) =
-            context.metadata.image().endpoint(fetcher.leader, context.config.inter_broker_listener)
-    {
-        fetcher.endpoint.replace(current.clone());
-    }
-    connected
+    Ok(results)
 }
 
 impl Fetcher {
     fn report_success(&self, class: Class) {
         self.schedule.set_failing(class, false);
         if !self.schedule.is_any_failing() && self.is_failure_logged.replace(false) {
-            tracing::info!("Replica fetcher resumed fetching from leader {}", self.leader);
+            tracing::info!("Replica fetcher resumed fetching from leader {}", self.id.leader);
         }
     }
 
@@ -204,11 +202,11 @@ impl Fetcher {
     fn report_failure(&self, class: Class, error: &io::Error) {
         self.schedule.set_failing(class, true);
         if !self.is_failure_logged.replace(true) {
-            let Endpoint { host, port } = self.endpoint.borrow().clone();
+            let Endpoint { host, port } = self.leader.endpoint.borrow().clone();
             tracing::warn!(
                 "Error sending fetch request to leader {} ({host}:{port}): {error}. The replica fetcher retries until that broker \
                  responds or another one is elected.",
-                self.leader
+                self.id.leader
             );
         }
     }

@@ -160,6 +160,18 @@ fn a_follower_that_keeps_pace_without_ever_reaching_the_end_is_in_sync() {
     assert_eq!(leader.isr_shrink(o(1_000), at(100)), None);
 }
 
+/// What it has stored is always behind the leader's end at its previous fetch.
+#[test]
+fn a_follower_that_keeps_pace_by_fetching_ahead_is_in_sync_and_counts_with_what_it_has_stored() {
+    let mut leader = leads(&[1, 2], 0);
+    for second in 2..100 {
+        let end = i64::try_from(second).unwrap() * 10;
+        leader.record_fetch(2, Fetched { stored: o(end - 20), received: o(end - 10) }, o(end), at(second));
+    }
+    assert_eq!(leader.isr_shrink(o(1_000), at(100)), None);
+    assert_eq!(leader.high_watermark(o(1_000), at(100)), o(970));
+}
+
 const ACTIVE: Option<Registration> = Some(Registration { epoch: 20, is_active: true });
 const FENCED: Option<Registration> = Some(Registration { epoch: 20, is_active: false });
 

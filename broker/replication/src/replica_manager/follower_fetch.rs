@@ -1,6 +1,5 @@
 //! The leader's side of a follower's Fetch request: its progress, and `leader.replication.throttled.rate`.
 
-use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -10,6 +9,7 @@ use thalweg_engine_core::unit::Offset;
 
 use super::{ReplicaManager, isr, metadata_role};
 use crate::bounds::{FOLLOWER_RECORDS_PER_LAG, FULL_FETCH_CHECK_INTERVAL};
+use crate::leadership::Fetched;
 use crate::throttle::Throttle;
 
 impl ReplicaManager {
@@ -19,8 +19,7 @@ impl ReplicaManager {
             .unwrap_or(false)
     }
 
-    /// Records a follower's fetch. `held` runs from its log start offset to its fetch offset. `broker_epoch` is -1 if the
-    /// request has none.
+    /// Records a follower's fetch. `broker_epoch` is -1 if the request has none.
     ///
     /// # Errors
     /// NOT_LEADER_OR_FOLLOWER if this broker does not lead the partition, `follower` is not one of its replicas, or the
@@ -30,18 +29,19 @@ impl ReplicaManager {
         id: PartitionId,
         follower: i32,
         broker_epoch: i64,
-        held: Range<i64>,
+        log_start: Offset,
+        fetched: Fetched,
     ) -> Result<(), ResponseError> {
         let replica = self.table.get(id).ok_or(ResponseError::NotLeaderOrFollower)?;
-        let (held, now) = (Offset::range(held), self.io.cached_now());
+        let now = self.io.cached_now();
         let has_start_changed = replica.as_leader_mut(|leadership| {
             let registration = || metadata_role::registration(&self.metadata.image(), follower);
             if self.follows_metadata_log() && !leadership.identify(follower, broker_epoch, registration()) {
                 return None;
             }
             isr::forget_departed(self, leadership);
-            let is_replica = leadership.record_fetch(follower, held.end, replica.log().committed(), now);
-            is_replica.then(|| leadership.record_log_start(follower, held.start))
+            let is_replica = leadership.record_fetch(follower, fetched, replica.log().committed(), now);
+            is_replica.then(|| leadership.record_log_start(follower, log_start))
         });
         match has_start_changed.flatten().ok_or(ResponseError::NotLeaderOrFollower)? {
             true => replica.note_change(now),

@@ -31,7 +31,7 @@ use self::eligibility::Offline;
 use self::metadata_role::Restrictions;
 use self::role::{RoleLocks, Tombstones};
 use self::subscription::Subscriptions;
-use crate::fetcher::{self, Fetchers};
+use crate::fetcher;
 use crate::membership::Membership;
 use crate::replica::ReplicaTable;
 use crate::statistics::ReplicationTotals;
@@ -68,7 +68,7 @@ pub struct ReplicaManager {
     /// The broker-wide replication state, or None on a standalone broker.
     membership: Option<Arc<Membership>>,
     table: Rc<ReplicaTable>,
-    fetchers: Fetchers,
+    fetchers: Rc<fetcher::Context>,
     totals: Rc<RefCell<ReplicationTotals>>,
     subscriptions: Subscriptions,
     tier: Rc<Tier>,
@@ -102,20 +102,20 @@ impl ReplicaManager {
     /// Builds the service and registers it with `shard`.
     pub fn new(shard: &Rc<Shard>, dependencies: Dependencies) -> Rc<ReplicaManager> {
         let Dependencies { config, metadata, connector, control_plane, membership } = dependencies;
-        let table = Rc::<ReplicaTable>::default();
+        let version = membership.as_ref().map(|membership| Arc::clone(&membership.roles_version));
+        let table = Rc::new(ReplicaTable::new(version.unwrap_or_default()));
         let (totals, tier) = (Rc::default(), Rc::default());
-        let fetchers = Fetchers::new(fetcher::Context {
-            io: shard.io.clone(),
-            shard_id: shard.id.0,
+        let fetchers = shard.register(fetcher::Context {
+            shard: Rc::clone(shard),
             config: Arc::clone(&config),
             metadata: Arc::clone(&metadata),
             connector: Arc::clone(&connector),
             membership: membership.clone(),
-            storage: Rc::clone(&shard.storage),
             table: Rc::clone(&table),
             totals: Rc::clone(&totals),
             tier: Rc::clone(&tier),
             restart_failures: LogLimiter::new(),
+            known: fetcher::Known::default(),
         });
         shard.register(ReplicaManager {
             shard: Rc::clone(shard),

@@ -40,6 +40,9 @@ pub const API_KEY: i16 = 1;
 /// The newest version that this codec supports.
 pub const VERSION_MAX: i16 = 18;
 
+/// A tagged field of the request that only Thalweg's brokers use; see [`FetchRequest::send_from`].
+pub const SEND_FROM_TAG: u16 = 0x5457;
+
 /// The session epoch of a full fetch that closes its session, if it names one, and opens none (KIP-227).
 pub const FINAL_EPOCH: i32 = -1;
 /// The session epoch of a full fetch that closes its session, if it names one, and asks for a new one.

@@ -1,6 +1,6 @@
 //! Decodes a Fetch request in place.
 
-use super::{FLEXIBLE_FROM, TOPIC_IDS_FROM, VERSION_MAX};
+use super::{FLEXIBLE_FROM, SEND_FROM_TAG, TOPIC_IDS_FROM, VERSION_MAX};
 use crate::topic::TopicRef;
 use crate::wire::{Element, Items, Reader, WireError};
 use bytes::Bytes;
@@ -28,6 +28,7 @@ pub struct FetchRequest {
     topics: Place,
     forgotten: Place,
     rack_id: Option<Bytes>,
+    send_from: Bytes,
 }
 
 /// The replica that sends the fetch (KIP-903).
@@ -75,6 +76,7 @@ impl FetchRequest {
             topics: Place::of(&Items::<FetchTopic<'_>>::read(&mut reader, version)?),
             forgotten: Place::default(),
             rack_id: None,
+            send_from: Bytes::new(),
         };
         request.read_rest(&frame, &mut reader)?;
         request.frame = frame;
@@ -96,6 +98,9 @@ impl FetchRequest {
                     self.cluster_id = field.nullable_string()?.map(|id| frame.slice_ref(id.as_bytes()));
                 }
                 1 if version >= 15 => self.replica = ReplicaState::read(field)?,
+                _ if tag == u32::from(SEND_FROM_TAG) => {
+                    self.send_from = frame.slice_ref(field.take(field.left())?)
+                }
                 _ => {}
             }
             Ok(())
@@ -113,6 +118,12 @@ impl FetchRequest {
     /// The client's rack; empty if it has none.
     pub fn rack_id(&self) -> &str {
         self.rack_id.as_ref().and_then(|id| std::str::from_utf8(id).ok()).unwrap_or_default()
+    }
+
+    /// For each partition of [`topics`](Self::topics), the offset from which a follower wants records. It is above the fetch offset
+    /// while the follower commits the records in between. Empty unless the request has [`SEND_FROM_TAG`], which holds 8 bytes for each.
+    pub fn send_from(&self) -> impl Iterator<Item = i64> {
+        self.send_from.as_chunks().0.iter().map(|bytes| i64::from_be_bytes(*bytes))
     }
 
     /// The topics in the client's order, which is the order to fill the response in (KIP-74).

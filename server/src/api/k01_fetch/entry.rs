@@ -48,7 +48,10 @@ impl TopicKey {
 pub(crate) struct Entry {
     pub topic: TopicKey,
     pub index: i32,
+    /// The offset from which to read.
     pub fetch_offset: i64,
+    /// The request's fetch offset. It is below the other if a follower fetches ahead of what it has stored.
+    pub stored: i64,
     /// The byte limit for this partition; 0 if the client sent a negative value.
     pub bytes_max: usize,
     /// The client's current leader epoch; -1 if unknown.
@@ -60,11 +63,12 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
-    fn new(topic: &TopicKey, requested: &FetchPartition) -> Entry {
+    fn new(topic: &TopicKey, requested: &FetchPartition, send_from: Option<i64>) -> Entry {
         Entry {
             topic: topic.clone(),
             index: requested.index,
-            fetch_offset: requested.fetch_offset,
+            fetch_offset: send_from.map_or(requested.fetch_offset, |from| from.max(requested.fetch_offset)),
+            stored: requested.fetch_offset,
             bytes_max: usize::try_from(requested.max_bytes).unwrap_or(0),
             current_leader_epoch: requested.current_leader_epoch,
             last_fetched_epoch: requested.last_fetched_epoch,
@@ -76,9 +80,10 @@ impl Entry {
 /// The partitions of a request, in its order.
 pub(super) fn entries(fetch: &FetchRequest) -> Vec<Entry> {
     let mut entries = Vec::with_capacity(fetch.topics().map(|topic| topic.partitions.len()).sum());
+    let mut send_from = fetch.send_from().filter(|_| fetch.replica.replica_id >= 0);
     for topic in fetch.topics() {
         let key = TopicKey::of(topic.topic);
-        entries.extend(topic.partitions.map(|requested| Entry::new(&key, &requested)));
+        entries.extend(topic.partitions.map(|requested| Entry::new(&key, &requested, send_from.next())));
     }
     entries
 }

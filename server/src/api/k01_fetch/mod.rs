@@ -16,7 +16,7 @@
 //! - A probe arms a watch on its log, which wakes the long poll. That also ends early when its client disconnects.
 //!
 //! Followers may read beyond the high watermark, and their fetch offsets tell the leader what they have
-//! stored. From version 11, consumers may read from any replica, and the leader redirects a consumer with a
+//! stored. A Thalweg follower may ask for records from a later offset. From version 11, consumers may read from any replica, and the leader redirects a consumer with a
 //! rack to a replica in that rack (KIP-392).
 //! From version 16, NOT_LEADER_OR_FOLLOWER and FENCED_LEADER_EPOCH name the partition's leader (KIP-951). The directory id of
 //! version 17 and the high watermark of version 18 concern only the metadata log, and are ignored as by Kafka's brokers.
@@ -185,10 +185,9 @@ async fn find(
                 resolutions.iter().flatten().map(|resolution| services.owning_shard(*resolution)),
             );
         }
-        // A follower's connection moves to its partitions' shard. With a higher `min_bytes`, most reads would be in vain.
+        // With a higher `min_bytes`, most reads would be in vain.
         let is_eager = services.shards > 1
             && request.version >= FORMAT_2_FROM
-            && !is_broker
             && bytes_min <= 1
             && !services.response_memory.is_exhausted();
         let eager_bytes_max = if is_eager { bytes_max(services, fetch).min(EAGER_READ_BYTES_MAX) } else { 0 };

@@ -1,6 +1,6 @@
 //! Probes partitions on their owning shards: validates the fetch position, reads the log's bounds and arms a watch, all without I/O.
 //!
-//! A consumer that keeps up would visit each other shard twice for a few small batches. So a probe there also reads them eagerly,
+//! A reader that keeps up would visit each other shard twice for a few small batches. So a probe there also reads them eagerly,
 //! and `read` uses the result if it fits the partition's lease.
 
 use std::rc::Rc;
@@ -10,6 +10,7 @@ use thalweg_engine_core::id::PartitionId;
 use thalweg_engine_core::log::{Log, LogWatch, ReadRequest, Upcoming};
 use thalweg_engine_core::unit::Offset;
 use thalweg_protocol::fetch::EpochEndOffset;
+use thalweg_replication::Fetched;
 use thalweg_runtime::{Turns, scatter};
 
 use super::entry::{Entry, Resolved};
@@ -26,6 +27,7 @@ use crate::errors;
 struct Probe {
     partition: PartitionId,
     fetch_offset: i64,
+    stored: i64,
     bytes_max: usize,
     current_leader_epoch: i32,
     last_fetched_epoch: i32,
@@ -51,6 +53,7 @@ pub(super) async fn probe_all(
         let probe = Probe {
             partition,
             fetch_offset: entry.fetch_offset,
+            stored: entry.stored,
             bytes_max: entry.bytes_max,
             current_leader_epoch: entry.current_leader_epoch,
             last_fetched_epoch: entry.last_fetched_epoch,
@@ -149,7 +152,8 @@ fn probe(services: &Rc<DataServices>, probe: &Probe) -> Result<Bounds, ResponseE
             probe.partition,
             follower,
             *broker_epoch,
-            probe.log_start..probe.fetch_offset,
+            Offset::new(probe.log_start),
+            Fetched { stored: Offset::new(probe.stored), received: Offset::new(probe.fetch_offset) },
         )?;
         readable = readable && !services.replicas.is_follower_throttled(probe.partition, follower);
     }

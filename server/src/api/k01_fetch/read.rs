@@ -296,6 +296,7 @@ mod tests {
             topic: TopicKey::Name("t".into()),
             index: 0,
             fetch_offset: 0,
+            stored: 0,
             bytes_max,
             current_leader_epoch: -1,
             last_fetched_epoch: -1,

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::api_versions_response::SupportedFeatureKey;
 use kafka_protocol::messages::fetch_request::FetchPartition;
 use kafka_protocol::messages::fetch_response::{EpochEndOffset, FetchableTopicResponse, PartitionData};
 use kafka_protocol::messages::list_offsets_response::{
@@ -16,9 +17,9 @@ use kafka_protocol::messages::list_offsets_response::{
 use kafka_protocol::messages::metadata_response::MetadataResponseBroker;
 use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
 use kafka_protocol::messages::{
-    AllocateProducerIdsResponse, ApiKey, FetchRequest, FetchResponse, ListOffsetsRequest,
-    ListOffsetsResponse, ListPartitionReassignmentsResponse, MetadataResponse, ProduceRequest,
-    ProduceResponse, RequestHeader,
+    AllocateProducerIdsResponse, ApiKey, ApiVersionsResponse, FetchRequest, FetchResponse,
+    ListOffsetsRequest, ListOffsetsResponse, ListPartitionReassignmentsResponse, MetadataResponse,
+    ProduceRequest, ProduceResponse, RequestHeader,
 };
 use kafka_protocol::protocol::{Decodable, Encodable};
 use thalweg_engine_core::io::ListenOptions;
@@ -29,6 +30,7 @@ use thalweg_protocol::control::{
     AlterPartitionRequest, AlterPartitionResponse, AlteredPartition, AlteredTopic, Message,
     PartitionAlteration,
 };
+use thalweg_replication::FETCH_AHEAD_FEATURE;
 
 use super::fixture::{TOPIC, TOPIC_ID};
 
@@ -78,7 +80,9 @@ fn listen(io: &Io, broker: i32, respond: impl AsyncFn(RequestHeader, Bytes) -> O
                     let header = RequestHeader::decode(&mut request, 2).unwrap();
                     let mut response = BytesMut::new();
                     response.put_i32(header.correlation_id);
-                    response.put_u8(0);
+                    if header.request_api_key != ApiKey::ApiVersions as i16 {
+                        response.put_u8(0);
+                    }
                     response.put(respond(header, request).await?);
                     write_frame(&socket, response).await?;
                 }
@@ -168,6 +172,10 @@ pub(super) struct MockLeader {
     pub serves_one_partition: Cell<bool>,
     /// Each partition gets another record with each fetch.
     pub is_under_load: Cell<bool>,
+    /// ApiVersions lists the feature for fetching ahead. The mock sends from the fetch offset all the same.
+    pub allows_ahead: Cell<bool>,
+    /// A request that fetches ahead gets its response after a minute.
+    pub stalls_ahead: Cell<bool>,
     /// Whether a follower gets a fetch session if it asks for one.
     pub grants_sessions: Cell<bool>,
     pub sessions: RefCell<BTreeMap<i32, MockSession>>,
@@ -194,8 +202,18 @@ impl MockLeader {
                 let request = FetchRequest::decode(&mut request, version).unwrap();
                 let (response, is_empty) = mock.fetch(&request);
                 response.encode(&mut body, version).unwrap();
-                mock.last_fetch.replace(Some((version, request)));
                 delay = if is_empty { Duration::from_millis(100) } else { delay };
+                if mock.stalls_ahead.get() && !request.unknown_tagged_fields.is_empty() {
+                    delay = Duration::from_secs(60);
+                }
+                mock.last_fetch.replace(Some((version, request)));
+            } else if header.request_api_key == ApiKey::ApiVersions as i16 {
+                let feature = SupportedFeatureKey::default().with_name(FETCH_AHEAD_FEATURE.into());
+                let features = Vec::from_iter(mock.allows_ahead.get().then_some(feature));
+                ApiVersionsResponse::default()
+                    .with_supported_features(features)
+                    .encode(&mut body, version)
+                    .unwrap();
             } else if header.request_api_key == ApiKey::Produce as i16 {
                 mock.last_produce.replace(Some(ProduceRequest::decode(&mut request, version).unwrap()));
                 let code = mock.produce_error.get().map_or(0, |error| error.code());

@@ -25,12 +25,15 @@ use crate::history::Partition;
 pub enum Resource<'a> {
     Topic(&'a str),
     Group(&'a str),
+    /// The default of all brokers.
+    Brokers,
 }
 
 impl<'a> Resource<'a> {
     fn type_and_name(self) -> (i8, &'a str) {
         match self {
             Resource::Topic(name) => (2, name),
+            Resource::Brokers => (4, ""),
             Resource::Group(name) => (32, name),
         }
     }

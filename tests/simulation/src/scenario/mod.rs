@@ -2,6 +2,7 @@
 //!
 //! A scenario that names a canary has to pass without it and to fail with it.
 
+mod ahead;
 mod damage;
 mod disk;
 mod early;
@@ -60,7 +61,11 @@ macro_rules! scenarios {
                     name: stringify!($name),
                     control_plane,
                     is_tiered: stringify!($module) == "tiered",
-                    settings: if stringify!($module) == "failover" { &failover::SETTINGS } else { &[] },
+                    settings: match stringify!($module) {
+                        "failover" => &failover::SETTINGS,
+                        "ahead" => &ahead::SETTINGS,
+                        _ => &[],
+                    },
                     canary: [$(canary::Canary::from($canary))?].first().copied(),
                     script: |stage| Box::pin($module::$name(stage)),
                 },)*]);
@@ -79,6 +84,7 @@ scenarios! {
         replication::aborted_records_stay_hidden_after_a_truncation => Some(Canary::ProducerStateNotRebuilt),
         replication::a_restarted_coordinator_writes_every_marker => Some(Canary::UnknownTopicIsDeleted),
         replication::settings_altered_at_different_brokers_are_all_kept => Some(Canary::SettingsOverwritten),
+        replication::the_shards_share_as_many_fetchers_as_are_set => None,
         replication::a_write_outlasts_the_loss_of_a_follower => Some(Canary::EpochChangeFailsWrites),
         replication::the_latest_offset_does_not_go_back => Some(Canary::LatestOffsetGoesBack),
         replication::deleted_records_stay_deleted_after_a_failover => Some(Canary::DeleteRecordsOnLeaderOnly),
@@ -122,6 +128,8 @@ scenarios! {
         early::the_isr_shrinks_to_the_leader_only_after_its_commit => Some(Canary::IsrShrinksBeforeCommit),
         early::consumers_wait_for_the_leaders_own_commit => Some(Canary::HighWatermarkPassesLeader),
         early::a_follower_truncates_what_a_reelected_leader_has_lost => None,
+        ahead::what_a_follower_has_not_committed_is_not_replicated => Some(Canary::ReceivedCountsAsStored),
+        ahead::a_follower_is_at_most_one_response_ahead_of_its_commits => Some(Canary::FollowerRunsAhead),
         late::late_metadata_does_not_bring_back_a_deleted_topic => Some(Canary::LateRequestApplied),
         late::a_late_role_creates_no_log_of_a_deleted_topic => Some(Canary::LateRequestApplied),
         late::late_metadata_does_not_delete_a_recreated_topic => Some(Canary::LateRequestApplied),

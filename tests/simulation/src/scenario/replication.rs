@@ -122,6 +122,29 @@ pub async fn settings_altered_at_different_brokers_are_all_kept(mut stage: Stage
     }
 }
 
+/// An idle fetcher sends two requests a second.
+pub async fn the_shards_share_as_many_fetchers_as_are_set(mut stage: Stage) {
+    let partitions = create_topic(&stage.cluster, "t", &vec![vec![1, 2]; 4], &[("retention.ms", "-1")]).await;
+    let mut requests = Vec::new();
+    for fetchers in ["1", "2", "1"] {
+        let altered =
+            stage.client.alter_setting(3, Resource::Brokers, "num.replica.fetchers", fetchers).await;
+        altered.expect("an alteration");
+        for partition in &partitions {
+            stage.write(partition).await;
+        }
+        stage.cluster.sleep_ms(15_000).await;
+        let before = stage.cluster.network.borrow().broker_requests;
+        stage.cluster.sleep_ms(20_000).await;
+        requests.push(stage.cluster.network.borrow().broker_requests - before);
+        let is_in_sync =
+            |partition| stage.cluster.observer.state(partition).is_some_and(|state| state.isr.len() == 2);
+        assert!(partitions.iter().all(is_in_sync), "with {fetchers} fetchers");
+    }
+    let has_had_more = requests[1] > requests[0].max(requests[2]) + 20;
+    assert_eq!(has_had_more, stage.cluster.plan.shards > 1, "{requests:?}");
+}
+
 pub async fn a_write_outlasts_the_loss_of_a_follower(mut stage: Stage) {
     let partition = stage.partition(&[1, 2, 3]).await;
     stage.cluster.kill(2);

@@ -65,6 +65,19 @@ impl Log {
     /// As [`append`](Self::append). A batch that is corrupt or overlaps the log end stops the append, and the
     /// batches before it stay. If the offsets are out of order, no batch is appended.
     pub async fn append_as_follower(self: &Rc<Self>, batches: Bytes) -> Result<Offset, AppendError> {
+        self.copy_batches(batches, true).await
+    }
+
+    /// As [`append_as_follower`](Self::append_as_follower), but may resolve before the commit. The caller reports only what is
+    /// [`committed`](Self::committed), and can [wait for the rest](Self::wait_for_appends).
+    ///
+    /// # Errors
+    /// The same, except for a commit that fails later.
+    pub async fn queue_as_follower(self: &Rc<Self>, batches: Bytes) -> Result<Offset, AppendError> {
+        self.copy_batches(batches, false).await
+    }
+
+    async fn copy_batches(self: &Rc<Self>, batches: Bytes, waits: bool) -> Result<Offset, AppendError> {
         self.state().check_appendable()?;
         let admission = Admission::to(self);
         admission.check(batches.len())?;
@@ -119,7 +132,7 @@ impl Log {
             last = self.add(&lock, new_batch, |_| (), admitted).or(last);
         }
         drop(lock);
-        if let Some(last) = last {
+        if let Some(last) = last.filter(|_| waits || has_gaps || outcome.is_err()) {
             last.done().await?;
         }
         if has_gaps && self.state().needs_gapless_segments() {
