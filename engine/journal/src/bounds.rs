@@ -164,9 +164,6 @@ pub const OWN_CLOSE_PAUSE: Duration = Duration::from_millis(10);
 /// Removed files are freed at least this many times as fast as producers append.
 pub const DISCARD_PER_APPENDED: f64 = 2.0;
 
-/// Deleted files are freed without pauses once nothing has been appended for this long.
-pub const DISCARD_IDLE_AFTER: Duration = Duration::from_millis(100);
-
 /// Deleted files are freed as fast as possible while the free space is below the disk's size divided by this.
 pub const DISCARD_URGENT_SHARE: u64 = 20;
 
@@ -199,10 +196,15 @@ pub const PREFETCHED_LOGS: usize = 32;
 const _: () = assert!(JOURNAL_FIRST_FILE_BYTES > 2 * COMMIT_BYTES_MAX as u64);
 const _: () = assert!(CONCURRENT_COMMIT_BYTES_MIN <= COMMIT_BYTES_MAX);
 
-/// A directory without appends (other than offset commits) for this long, or up to twice as long, allows up
-/// to `COLD_READS_IDLE_FACTOR` times as many cold reads. Each read slower than `COLD_READ_SLOW` lowers the
-/// number again.
-pub const COLD_READS_IDLE_AFTER: Duration = Duration::from_millis(500);
+/// A disk without appends (other than offset commits) for this long, or up to twice as long, counts as having no producers.
+pub const DISK_IDLE_AFTER: Duration = Duration::from_millis(500);
+
+/// The time over which the rates of appends are measured.
+pub const LOAD_WINDOW: Duration = Duration::from_millis(100);
+
+/// The longest wait of a read or write for other shards' turns, and of a job that can wait for its next step.
+pub const TURN_WAIT_MAX: Duration = Duration::from_millis(50);
+pub const SHARED_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 const _: () = assert!(BATCH_BYTES_MAX <= DECOMPRESSED_BYTES_MAX);
 

@@ -212,6 +212,10 @@ pub(crate) const FILE_RANGE_BURST: Duration = Duration::from_millis(4);
 pub const MODERATE_BYTE_RATE_MAX: f64 = 160e6;
 pub const MODERATE_BATCH_RATE_MAX: f64 = 20_000.0;
 
+/// Direct appends begin to do that below the first share of the time in which one of them is being written, and stop above the second.
+pub(crate) const DIRECT_SPARE_SHARE: f64 = 0.45;
+pub(crate) const DIRECT_BUSY_SHARE: f64 = 0.8;
+
 /// Up to this many bytes per second, those writes cost too little to depend on the CPU.
 pub const LOW_BYTE_RATE_MAX: f64 = 64e6;
 
@@ -289,10 +293,8 @@ pub const COLD_READ_SLOW: Duration = Duration::from_millis(5);
 /// a lagging consumer.
 pub const COLD_PACED_FOR: Duration = Duration::from_millis(10);
 
-/// Throttled consumers always get this multiple of the append rate, measured over `PRODUCED_RATE_WINDOW`, and
-/// wait at most `COLD_WAIT_MAX` for a chunk.
+/// Throttled consumers always get this multiple of the append rate, and wait at most `COLD_WAIT_MAX` for a chunk.
 pub const CATCH_UP_FACTOR: f64 = 3.0;
-pub const PRODUCED_RATE_WINDOW: Duration = Duration::from_millis(100);
 pub const COLD_WAIT_MAX: Duration = Duration::from_millis(50);
 
 /// While the throttle is saturated, a fetch reads only its first partition. Another one is left out for at most this long, in case
@@ -330,6 +332,9 @@ pub const RECOVERY_LOGS_MAX: usize = 64;
 pub const CLEAN_BUSY_SHARE: u32 = 4;
 /// The longest single pause of the cleaner while the shard receives appends.
 pub const CLEAN_PAUSE_MAX: Duration = Duration::from_millis(10);
+/// However many jobs share the disk, the cleaner gets through this multiple of its shard's appends: it reads new records twice, and rewrites
+/// at least as many old ones.
+pub const CLEAN_PER_APPENDED: f64 = 8.0;
 
 /// Bytes of one read and of one write while a log is copied to another directory.
 pub const RELOCATION_WINDOW_BYTES: usize = 256 << 10;

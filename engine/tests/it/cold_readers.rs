@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use thalweg_engine_core::bounds::{
-    CACHED_READ_COST_SHARE, COLD_CHUNK_BYTES, COLD_READ_SLOW, COLD_READS_IDLE_AFTER, COLD_READS_MAX,
+    CACHED_READ_COST_SHARE, COLD_CHUNK_BYTES, COLD_READ_SLOW, COLD_READS_MAX, DISK_IDLE_AFTER,
     LARGE_BATCH_BYTES, LARGE_BATCHES_BYTES_MAX, READ_AHEAD_BYTES,
 };
 use thalweg_engine_core::error::ReadError;
@@ -328,7 +328,7 @@ fn a_replay_has_many_reads_in_flight_only_on_a_fast_disk_that_no_shard_appends_t
     append(&server, other, numbered(0, 100)).unwrap();
     assert!(replay_depth(&server, id) <= 2 * COLD_READS_MAX, "another shard has appended");
 
-    server.runner.run_for(2 * COLD_READS_IDLE_AFTER).unwrap();
+    server.runner.run_for(2 * DISK_IDLE_AFTER).unwrap();
     server.runner.world().inject(Fault::stall(2 * COLD_READ_SLOW).on(OpKind::Read));
     replay_depth(&server, id);
     assert!(replay_depth(&server, id) <= 2 * COLD_READS_MAX, "the disk is slow");
@@ -367,7 +367,7 @@ fn queued_reads_are_paced_once_producers_have_returned() {
     let (server, id) = with_cache(Some(RATE), 64 << 20);
     let other = another_log(&server, false);
     append(&server, other, numbered(0, 100)).unwrap();
-    server.runner.run_for(3 * COLD_READS_IDLE_AFTER).unwrap();
+    server.runner.run_for(3 * DISK_IDLE_AFTER).unwrap();
     // A slow disk has two reads in flight, so the others queue.
     server.runner.world().inject(Fault::stall(COLD_READ_SLOW + Duration::from_millis(1)).on(OpKind::Read));
     let chunks_read = || server.storage_of(id).cold_totals().read_bytes / COLD_CHUNK_BYTES as u64;

@@ -2,15 +2,14 @@
 //! for hundreds of milliseconds, and journal commits wait behind that.
 //!
 //! Partitions that are written at the same rate expire together, so a shard frees one file of a directory at a time, and pauses
-//! after each step. Deletion has to outpace the producers, so their rate shortens the pauses, and once there are none it
-//! enlarges the steps. There are no pauses either while nothing is appended, and a disk that is short of space also gets the
-//! largest steps.
+//! after each step, the longer the more shards and jobs share the disk's [budget](super::Budget). Deletion has to outpace the producers, so
+//! their rate shortens the pauses, and once there are none it enlarges the steps. There are no pauses either while nothing is appended,
+//! and a disk that is short of space also gets the largest steps.
 //!
 //! A file that other programs can access is never truncated. It is unlinked first, so that it cannot be
 //! opened or linked later, and then shortened only while it has no name and no other descriptor. If that
 //! cannot be determined, the kernel frees it at once.
 
-use std::cell::Cell;
 use std::io;
 use std::path::Path;
 use std::rc::Rc;
@@ -21,11 +20,11 @@ use thalweg_engine_io::reactor::sync::Semaphore;
 use thalweg_engine_io::reactor::{Boxed, File, Io};
 
 use crate::bounds::{
-    DISCARD_IDLE_AFTER, DISCARD_PAUSE_MAX, DISCARD_PAUSE_SHARE, DISCARD_PER_APPENDED, DISCARD_STEP_BYTES,
-    DISCARD_STEP_BYTES_MAX, OWN_CLOSE_CHECKS, OWN_CLOSE_PAUSE,
+    DISCARD_PAUSE_MAX, DISCARD_PAUSE_SHARE, DISCARD_PER_APPENDED, DISCARD_STEP_BYTES, DISCARD_STEP_BYTES_MAX,
+    OWN_CLOSE_CHECKS, OWN_CLOSE_PAUSE, SHARED_PAUSE_MAX,
 };
 use crate::canary::Canary;
-use crate::disk::DiskSpace;
+use crate::disk::{DiskSpace, Job, Share};
 
 /// Deletes large files one at a time, in throttled steps. Clones share the queue.
 #[derive(Clone)]
@@ -33,18 +32,11 @@ pub struct Discarder {
     io: Io,
     space: Rc<DiskSpace>,
     lock: Rc<Semaphore>,
-    /// When a step last saw new appends, and the total bytes appended at that time.
-    last_append: Rc<Cell<(Monotonic, u64)>>,
 }
 
 impl Discarder {
     pub fn new(io: &Io, space: &Rc<DiskSpace>) -> Discarder {
-        Discarder {
-            io: io.clone(),
-            space: Rc::clone(space),
-            lock: Rc::new(Semaphore::new(1)),
-            last_append: Rc::default(),
-        }
+        Discarder { io: io.clone(), space: Rc::clone(space), lock: Rc::new(Semaphore::new(1)) }
     }
 
     pub fn io(&self) -> &Io {
@@ -76,7 +68,7 @@ impl Discarder {
     /// Frees all but the last step of a file whose name was removed, without waiting for other deletions. Closing it frees the rest.
     pub async fn shorten(&self, file: &File) {
         let mut left = file.len().unwrap_or(0);
-        let mut step_bytes = DISCARD_STEP_BYTES;
+        let (mut step_bytes, share) = (DISCARD_STEP_BYTES, self.space.budget().join(Job::Discard));
         while left > DISCARD_STEP_BYTES && self.is_unreachable(file).await {
             // Truncating within a block would make the file system read and rewrite that block.
             left = left.next_multiple_of(DISCARD_STEP_BYTES).saturating_sub(step_bytes);
@@ -84,7 +76,7 @@ impl Discarder {
             if file.truncate(left).await.is_err() {
                 break;
             }
-            let pace = self.pace_after(began);
+            let pace = self.pace_after(began, &share);
             step_bytes = pace.step_bytes;
             self.io.sleep(pace.pause).await;
         }
@@ -97,19 +89,16 @@ impl Discarder {
     }
 
     /// The pause and the step size after a step that started at `began`.
-    fn pace_after(&self, began: Monotonic) -> Pace {
+    fn pace_after(&self, began: Monotonic, share: &Share) -> Pace {
         if self.space.needs_space_urgently() {
             return Pace::URGENT;
         }
-        let (now, appended_bytes) = (self.io.now(), self.space.appended_bytes());
-        let (then, bytes_then) = self.last_append.get();
-        if appended_bytes > bytes_then {
-            self.last_append.set((now, appended_bytes));
-        } else if now.since(then) >= DISCARD_IDLE_AFTER {
+        let (now, budget) = (self.io.now(), self.space.budget());
+        if !budget.has_producers(now) {
             return Pace::IDLE;
         }
-        let append_rate = (appended_bytes - bytes_then) as f64 / now.since(then).as_secs_f64().max(1e-9);
-        Pace::after(now.since(began), append_rate)
+        let step_time_max = budget.time_to_outpace(DISCARD_STEP_BYTES, DISCARD_PER_APPENDED, now);
+        Pace::after(now.since(began), step_time_max, share.parts(now))
     }
 }
 
@@ -125,13 +114,16 @@ impl Pace {
     const IDLE: Pace = Pace { pause: Duration::ZERO, step_bytes: DISCARD_STEP_BYTES };
     const URGENT: Pace = Pace { pause: Duration::ZERO, step_bytes: DISCARD_STEP_BYTES_MAX };
 
-    /// The pace after a step of duration `took`, while producers append `append_rate` bytes per second.
-    fn after(took: Duration, append_rate: f64) -> Pace {
-        let rate = (append_rate * DISCARD_PER_APPENDED).max(1.0);
-        let needed_bytes = (rate * took.as_secs_f64()) as u64;
-        let step_bytes = needed_bytes.clamp(1, DISCARD_STEP_BYTES_MAX).next_multiple_of(DISCARD_STEP_BYTES);
-        let spare = Duration::from_secs_f64(step_bytes as f64 / rate).saturating_sub(took);
-        Pace { pause: spare.min(took * DISCARD_PAUSE_SHARE).min(DISCARD_PAUSE_MAX), step_bytes }
+    /// The pace after a step of duration `took`. To outpace the producers, the smallest step and its pause may take `step_time_max`.
+    fn after(took: Duration, step_time_max: Duration, parts: u32) -> Pace {
+        let steps = took.div_duration_f64(step_time_max).ceil() as u64;
+        let steps = steps.clamp(1, DISCARD_STEP_BYTES_MAX / DISCARD_STEP_BYTES);
+        let spare = step_time_max.mul_f64(steps as f64).saturating_sub(took);
+        let alone = took + (took * DISCARD_PAUSE_SHARE).min(DISCARD_PAUSE_MAX);
+        Pace {
+            pause: spare.min(alone * parts - took).min(SHARED_PAUSE_MAX),
+            step_bytes: steps * DISCARD_STEP_BYTES,
+        }
     }
 }
 
@@ -155,19 +147,23 @@ mod tests {
     const STEP: u64 = DISCARD_STEP_BYTES;
     const FILE_BYTES: u64 = 6 * STEP + 123;
 
+    fn pace(took: Duration, append_rate: f64, parts: u32) -> Pace {
+        Pace::after(took, Duration::from_secs_f64(STEP as f64 / (append_rate * DISCARD_PER_APPENDED)), parts)
+    }
+
     #[test]
-    fn with_few_appends_deletion_takes_a_quarter_of_the_time() {
-        let pause = Duration::from_millis(3);
-        for append_rate in [0.0, 1e6, 100e6] {
-            assert_eq!(Pace::after(Duration::from_millis(1), append_rate), Pace { pause, step_bytes: STEP });
+    fn with_few_appends_all_deletions_together_take_a_quarter_of_the_time() {
+        for (append_rate, parts, pause_ms) in [(1.0, 1, 3), (100e6, 1, 3), (1e6, 16, 63)] {
+            let pause = Duration::from_millis(pause_ms);
+            assert_eq!(pace(Duration::from_millis(1), append_rate, parts), Pace { pause, step_bytes: STEP });
         }
     }
 
     #[test]
     fn deletion_uses_the_smallest_step_that_outpaces_the_producers() {
         for took in [100, 1_000, 10_000].map(Duration::from_micros) {
-            for append_rate in [10e6, 300e6, 2e9] {
-                let Pace { pause, step_bytes } = Pace::after(took, append_rate);
+            for (append_rate, parts) in [(10e6, 1), (10e6, 64), (300e6, 1), (300e6, 16), (2e9, 1)] {
+                let Pace { pause, step_bytes } = pace(took, append_rate, parts);
                 let rate = |bytes, time: Duration| bytes as f64 / time.as_secs_f64();
                 assert!(rate(step_bytes, took + pause) > 1.9 * append_rate, "{took:?}, {append_rate}");
                 assert!(rate(step_bytes - STEP, took) < 2.0 * append_rate, "{took:?}, {append_rate}");

@@ -9,6 +9,8 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use super::budget::Device;
+
 /// An atomic counter, aligned to prevent false sharing.
 #[derive(Debug, Default)]
 #[repr(align(128))]
@@ -22,6 +24,8 @@ pub struct Ledger {
     settled: Counter,
     /// The number of [`InodeLoan`]s.
     inode_loans: AtomicU64,
+    /// The file system's budget for background I/O has the same sharers.
+    pub(super) device: Arc<Device>,
 }
 
 impl Ledger {

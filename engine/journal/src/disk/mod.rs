@@ -1,4 +1,4 @@
-//! The state of the disk under a log directory: its free space, its write latency, and whether it has failed.
+//! The state of the disk under a log directory: its free space, its load and write latency, and whether it has failed.
 //!
 //! Acknowledged records must fit when they are flushed to segments, so appends are rejected while less than a
 //! reserve is free, or after a segment write found the disk full. Some appends are still accepted then,
@@ -6,11 +6,13 @@
 //! thread. Decisions use the latest sample, minus the claims of all shards that it does not include yet
 //! (`ledger`).
 
+mod budget;
 mod delay;
 mod discard;
 mod files;
 mod ledger;
 pub mod linger;
+mod load;
 mod offline_links;
 mod purge;
 mod reserve_file;
@@ -18,11 +20,13 @@ mod write_behind;
 
 use std::cell::{Cell, RefCell};
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+pub use budget::{Budget, Job, Share, Turn};
 pub use delay::{DelayCause, DelayTotals, Delays};
 pub use discard::{Discarder, settled_users};
 pub use files::SegmentFiles;
@@ -30,6 +34,7 @@ pub(crate) use files::forbids_writing;
 use ledger::Account;
 pub use ledger::{InodeLoan, Ledgers};
 pub(crate) use ledger::{Ledger, SpaceClaim};
+pub use load::Load;
 pub use offline_links::OfflineLinks;
 pub use purge::{purge, purge_slowly};
 pub use reserve_file::{ReserveFile, is_reserve_file};
@@ -40,9 +45,9 @@ use thalweg_engine_io::reactor::Io;
 pub use write_behind::WriteBehind;
 
 use crate::bounds::{
-    COLD_READS_IDLE_AFTER, DISCARD_URGENT_SHARE, DISK_CREDIT_BYTES_MAX, DISK_CREDIT_SHARE, DISK_FULL_FOR,
-    DISK_LOW_BYTES, DISK_RESERVE_BYTES, DISK_SPACE_EVERY_MS, DISK_SPACE_EVERY_MS_WHEN_LOW,
-    DISK_SPACE_TIMEOUT, SHORT_DISK_DELAY,
+    DISCARD_URGENT_SHARE, DISK_CREDIT_BYTES_MAX, DISK_CREDIT_SHARE, DISK_FULL_FOR, DISK_LOW_BYTES,
+    DISK_RESERVE_BYTES, DISK_SPACE_EVERY_MS, DISK_SPACE_EVERY_MS_WHEN_LOW, DISK_SPACE_TIMEOUT,
+    SHORT_DISK_DELAY,
 };
 
 /// The assumed size of a file system that reports none, such as ramfs and some FUSE file systems. Only a failed write shows that it
@@ -53,8 +58,6 @@ const UNLIMITED_BYTES: u64 = 1 << 62;
 #[derive(Clone, Debug, Default)]
 pub struct FailedMark {
     has_failed: Arc<AtomicBool>,
-    /// Whether the directory has recent appends, which its shards also share.
-    pub producers: ProducerActivity,
     /// The claimed disk space of each file system. It is shared by all log directories, like `offline_links`.
     pub ledgers: Ledgers,
     pub offline_links: OfflineLinks,
@@ -67,23 +70,6 @@ impl FailedMark {
 
     pub fn is_set(&self) -> bool {
         self.has_failed.load(Ordering::Relaxed)
-    }
-}
-
-/// The time until which a log directory counts as having active producers. All shards share it.
-#[derive(Clone, Debug, Default)]
-pub struct ProducerActivity(Arc<AtomicU64>);
-
-impl ProducerActivity {
-    /// Writes at most once per [`COLD_READS_IDLE_AFTER`], so that shards do not contend for the cache line.
-    pub fn note_append(&self, now: Monotonic) {
-        if !self.is_active(now.after(COLD_READS_IDLE_AFTER)) {
-            self.0.store(now.after(2 * COLD_READS_IDLE_AFTER).0, Ordering::Relaxed);
-        }
-    }
-
-    pub fn is_active(&self, now: Monotonic) -> bool {
-        now.0 < self.0.load(Ordering::Relaxed)
     }
 }
 
@@ -127,7 +113,7 @@ pub struct DiskSpace {
     sampled_bytes: Cell<u64>,
     /// The last query failed. The failure is logged only once.
     is_unknown: Cell<bool>,
-    appended_bytes: Cell<u64>,
+    budget: Rc<Budget>,
     /// When a segment write last failed with ENOSPC, unless one has succeeded since.
     full: Cell<Option<Monotonic>>,
     /// Commits that failed with ENOSPC and are being retried.
@@ -167,10 +153,10 @@ impl DiskSpace {
             requested: Cell::new(None),
             refreshed: Cell::new(None),
             query: RefCell::new(None),
+            budget: Budget::new(Arc::clone(&ledger.device)),
             account: Account::new(ledger),
             sampled_bytes: Cell::new(0),
             is_unknown: Cell::new(false),
-            appended_bytes: Cell::new(0),
             full: Cell::new(None),
             blocked_commits: Cell::new(0),
             short: Cell::new(false),
@@ -394,12 +380,11 @@ impl DiskSpace {
     /// Records that `bytes` were appended.
     pub fn appended(&self, bytes: u64) {
         self.account.append(bytes);
-        self.appended_bytes.set(self.appended_bytes.get() + bytes);
     }
 
-    /// Bytes appended since startup, including those that bypassed the journal.
-    pub fn appended_bytes(&self) -> u64 {
-        self.appended_bytes.get()
+    /// The disk's budget for background I/O.
+    pub fn budget(&self) -> &Rc<Budget> {
+        &self.budget
     }
 
     /// `bytes` were written to segments. They count as used until a sample includes them.

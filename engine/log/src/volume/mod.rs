@@ -50,7 +50,7 @@ use thalweg_engine_io::small_file::replace_file;
 use thalweg_engine_journal::bounds::{DISK_SPACE_EVERY_MS, INODES_LOW, RESERVE_FILE_BYTES};
 pub use thalweg_engine_journal::disk::SegmentFiles;
 use thalweg_engine_journal::disk::{
-    Claim, Discarder, DiskSpace, FailedMark, OfflineLinks, ProducerActivity, ReserveFile, WriteBehind,
+    Budget, Claim, Discarder, DiskSpace, FailedMark, Job, OfflineLinks, ReserveFile, Turn, WriteBehind,
 };
 use thalweg_engine_journal::journal::{FirstFile, JournalFileId, Seat};
 pub(crate) use unshare::copy_window;
@@ -175,9 +175,9 @@ impl Volume {
         Ok(volume)
     }
 
-    /// Whether any shard has appended to the directory lately.
-    pub fn producers(&self) -> &ProducerActivity {
-        &self.seed.has_failed.producers
+    /// The budget for background I/O on the directory's disk.
+    pub fn budget(&self) -> &Rc<Budget> {
+        self.disk_space.budget()
     }
 
     /// Partitions of any log directory that are offline because of a symbolic link.
@@ -421,9 +421,13 @@ impl Volume {
 
     /// Throttles the write of a full chunk while flushes keep up with appends. The write shares the device
     /// with journal commits, which clients wait for.
-    pub(crate) async fn pace(&self) -> Option<OwnedPermit> {
+    pub(crate) async fn pace(&self) -> Option<(OwnedPermit, Turn)> {
         let paced = self.paced_writes.as_ref().filter(|_| !self.is_behind())?;
-        Some(paced.acquire(1).await)
+        let permit = paced.acquire(1).await;
+        // The other shards that are flushing have about as much left.
+        let keeps_up = |parts| self.unwritten_bytes() * u64::from(parts) <= SEGMENT_BACKLOG_BYTES;
+        let wait_max = |parts| if keeps_up(parts) { Duration::MAX } else { Duration::ZERO };
+        Some((permit, self.budget().take_turn(&self.io, Job::Flush, wait_max).await))
     }
 
     /// The current maximum size of one write of a chunk, bytes.

@@ -63,7 +63,7 @@ pub(crate) async fn clean(
     let keys = (range.end - range.first_dirty).unsigned_abs();
     let secret = (io.random(), io.random());
     let mut map = OffsetMap::new(keys, map_bytes_max, options.load_factor, secret);
-    let throttle = Throttle::new(&io, vec![log.volume()], options.io_bytes_per_second, over);
+    let throttle = Throttle::new(&io, &[log.volume()], options.io_bytes_per_second, over);
     let transactions = CleanedTransactions::new(&log.state().aborted());
     let mut pass = Pass {
         log,

@@ -114,14 +114,6 @@ impl Storage {
             }
         }
     }
-
-    /// Lets other tasks run after the retention of one of the volume's `logs`.
-    async fn pace_retention(&self, volume: &Volume, logs: usize, has_changed: bool) {
-        match self.retention_pause(volume, logs).filter(|_| has_changed) {
-            Some(pause) => self.io.sleep(pause).await,
-            None => self.io.yield_in_background().await,
-        }
-    }
 }
 
 async fn write_backlog(volume: Rc<Volume>) {

@@ -9,6 +9,8 @@
 //!   the journal grows to hold the records of a round.
 //! - Segments roll in turn (`TailCache::admits_roll`), and retention pauses after each log that it changes.
 //!
+//! The shards that do one of these jobs on a disk divide its pace ([`Budget`](thalweg_engine_journal::disk::Budget)).
+//!
 //! Only the timing differs: a sweep syncs a log as a checkpoint does, under the same lock. If the journal is nearly full, a
 //! log fails, or a task waits for synced logs, the next checkpoint syncs all of them.
 
@@ -17,6 +19,7 @@ use std::time::Duration;
 
 use thalweg_engine_io::io::Monotonic;
 use thalweg_engine_journal::bounds::CHECKPOINT_EVERY_MS;
+use thalweg_engine_journal::disk::{Job, Share};
 use thalweg_engine_journal::journal::{Journal, Lane};
 use thalweg_engine_log::log::{Goal, Log};
 use thalweg_engine_log::volume::Volume;
@@ -37,12 +40,12 @@ struct EvictionStep {
 impl EvictionStep {
     /// Logs that fill evenly all need a new chunk at the same moment. The cache then exceeds its budget for a while, and the flushes
     /// speed up with its `pressure`, so that they use up the disk's IOPS only if the load requires that.
-    fn at(pressure: f64, shards: u16) -> EvictionStep {
+    fn at(pressure: f64, parts: u32) -> EvictionStep {
         if pressure >= 1.0 {
             return EvictionStep { pause: DEFERRED_FLUSH_URGENT_STEP, logs: usize::MAX };
         }
         let logs = CHECKPOINT_SYNCS_MAX;
-        let seconds = logs as f64 * f64::from(shards) / EVICTION_FLUSHES_PER_S * (1.0 - pressure * pressure);
+        let seconds = logs as f64 * f64::from(parts) / EVICTION_FLUSHES_PER_S * (1.0 - pressure * pressure);
         EvictionStep { pause: Duration::from_secs_f64(seconds).max(DEFERRED_FLUSH_URGENT_STEP), logs }
     }
 }
@@ -58,8 +61,10 @@ impl Storage {
         while !volume.checkpoints.closed.get() {
             volume.deferred.wait().await;
             let is_due = |log: &Rc<Log>| log.state().has_unwritten_chunk() && !log.is_failing();
-            let logs = if self.tails.reclaim(&volume.tails) && !volume.tails.next_to_evict().is_empty() {
-                let step = EvictionStep::at(self.tails.pressure(), self.shards);
+            let evicts = self.tails.reclaim(&volume.tails) && !volume.tails.next_to_evict().is_empty();
+            let share = evicts.then(|| volume.budget().join(Job::Eviction));
+            let logs = if let Some(share) = &share {
+                let step = EvictionStep::at(self.tails.pressure(), share.parts(self.io.cached_now()));
                 self.io.sleep(step.pause).await;
                 volume.tails.next_to_evict().into_iter().filter(is_due).take(step.logs).collect()
             } else {
@@ -82,14 +87,21 @@ impl Storage {
         }
     }
 
-    /// The pause after retention has changed one of a volume's `logs`, whose segments may all have expired together. None if no commit
-    /// would wait behind their deletion, or the space is needed.
-    pub(super) fn retention_pause(&self, volume: &Volume, logs: usize) -> Option<Duration> {
-        let is_paced = logs > self.tails.many_logs()
-            && volume.producers().is_active(self.io.cached_now())
+    /// Lets other tasks run after the retention of one of a volume's `logs`, whose segments may all have expired together. Pauses if that
+    /// log has changed, unless no commit would wait behind the deletions, or the space is needed.
+    pub(super) async fn pace_retention(&self, volume: &Volume, logs: usize, has_changed: bool) {
+        let now = self.io.cached_now();
+        let is_paced = has_changed
+            && logs > self.tails.many_logs()
+            && volume.budget().has_producers(now)
             && !volume.disk_space.needs_space_urgently();
-        is_paced
-            .then(|| (RETENTION_PAUSE * u32::from(self.shards)).min(RETENTION_PASS_MAX.div_f64(logs as f64)))
+        if !is_paced {
+            return self.io.yield_in_background().await;
+        }
+        let share = volume.budget().join(Job::Retention);
+        self.io
+            .sleep((RETENTION_PAUSE * share.parts(now)).min(RETENTION_PASS_MAX.div_f64(logs as f64)))
+            .await;
     }
 
     /// Whether a checkpoint may leave these dirty logs to a sweep. If so, this starts one.
@@ -131,25 +143,26 @@ impl Storage {
     async fn sweep_when_asked(self: Rc<Self>, volume: Rc<Volume>) {
         while !volume.checkpoints.closed.get() {
             volume.checkpoints.sweep_wanted.notified().await;
-            while self.sweep(&volume).await {}
+            let share = volume.budget().join(Job::Sweep);
+            while self.sweep(&volume, &share).await {}
             volume.journal(Lane::Durable).end_sweep();
         }
     }
 
     /// Syncs each dirty log once. Returns whether another round should follow.
-    async fn sweep(&self, volume: &Rc<Volume>) -> bool {
+    async fn sweep(&self, volume: &Rc<Volume>, share: &Share) -> bool {
         let dirty = self.find_logs(|log| log.state().waits_for_checkpoint() && self.is_on(log, volume)).await;
         if dirty.len() <= self.tails.many_logs() {
             return false;
         }
         let journal = volume.journal(Lane::Durable);
         let groups = dirty.len().div_ceil(CHECKPOINT_SYNCS_MAX);
-        let step = self.round_duration(dirty.len()).div_f64(groups as f64);
         let step_bytes = journal.begin_sweep() / SWEEP_JOURNAL_SHARE / groups as u64;
         // The shards begin their rounds together, so each takes its turn at another point of a step.
         let turn = f64::from(self.shard.0) / f64::from(self.shards);
         let mut due_at_bytes = journal.committed_bytes();
         for (done, group) in (1..).zip(dirty.chunks(CHECKPOINT_SYNCS_MAX)) {
+            let step = round_duration(dirty.len(), share.parts(self.io.cached_now())).div_f64(groups as f64);
             let (turn_at, due_at) = (self.io.now().after(step.mul_f64(turn)), self.io.now().after(step));
             self.wait_for_either(&journal, turn_at, due_at_bytes + (step_bytes as f64 * turn) as u64).await;
             if self.closing.get() {
@@ -180,12 +193,6 @@ impl Storage {
         }
     }
 
-    /// How long a round over `logs` of this shard takes. The other shards use the same disk, and have about as many.
-    fn round_duration(&self, logs: usize) -> Duration {
-        let duration = Duration::from_secs_f64((logs * usize::from(self.shards)) as f64 / SWEPT_LOGS_PER_S);
-        duration.clamp(Duration::from_millis(CHECKPOINT_EVERY_MS), SWEEP_DURATION_MAX)
-    }
-
     /// Flushes and syncs a few logs. Returns whether that succeeded for all.
     async fn sync_group(&self, volume: &Rc<Volume>, group: &[Rc<Log>]) -> bool {
         let _alone = volume.checkpoints.lock().await;
@@ -208,11 +215,17 @@ impl Storage {
     }
 }
 
+/// How long a round over one shard's `logs` takes. The other shards that sweep the disk have about as many.
+fn round_duration(logs: usize, parts: u32) -> Duration {
+    let duration = Duration::from_secs_f64(logs as f64 * f64::from(parts) / SWEPT_LOGS_PER_S);
+    duration.clamp(Duration::from_millis(CHECKPOINT_EVERY_MS), SWEEP_DURATION_MAX)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn flushes_per_s(pressure: f64, shards: u16) -> f64 {
+    fn flushes_per_s(pressure: f64, shards: u32) -> f64 {
         let step = EvictionStep::at(pressure, shards);
         step.logs as f64 * f64::from(shards) / step.pause.as_secs_f64()
     }

@@ -267,8 +267,8 @@ impl Log {
         let stored = state.append(lock, new, patch, now);
         if !state.options().uses_reserve {
             // Offset commits do not count as producer load, or a consumer would be throttled by its own commits.
-            self.cold.pace.note_appended(batch.len(), now);
-            self.volume().producers().note_append(now);
+            self.cold.pace.load.note_append(batch.len(), now);
+            self.volume().budget().note_append(batch.len(), now);
         }
         let entry = Entry { partition: self.id, bytes: stored, gap: gap_between(follows, base_offset) };
         let ticket = self.submit(lock, state, &journal, entry, admitted);

@@ -5,7 +5,7 @@
 //! - `trusted`: the spans, which are the only record of what has been validated;
 //! - `claim`: the bytes that are being validated, so that readers of the same records wait for one read and one checksum pass;
 //! - `copies`: the next few fetches' bytes for readers with small fetches;
-//! - `throttle`, and each volume's read permits: they keep a replay from starving the journal of disk bandwidth.
+//! - `throttle`, and each volume's read permits and budget: they keep a replay from starving the journal of disk bandwidth.
 
 mod claim;
 mod copies;
@@ -26,6 +26,7 @@ use thalweg_engine_io::error::{IoContext, IoFailure};
 use thalweg_engine_io::io::{AlignedBuf, Monotonic};
 use thalweg_engine_io::reactor::sync::OwnedPermit;
 use thalweg_engine_io::reactor::{File, Io};
+use thalweg_engine_journal::disk::Job;
 
 use self::claim::{Claim, Claims};
 use self::copies::Copies;
@@ -230,7 +231,12 @@ impl ColdReader {
         let is_cached = !self.trusted.is_missing(key, &range)
             && segment.volume.files.is_cached(&segment.path, range.clone());
         let cost_bytes = if is_cached { bytes / CACHED_READ_COST_SHARE } else { bytes };
-        let _permit = self.throttled_permit(&segment.volume, cost_bytes, segment.max_delay_for(bytes)).await;
+        let max_delay = segment.max_delay_for(bytes);
+        let _permit = self.throttled_permit(&segment.volume, cost_bytes, max_delay).await;
+        let _turn = match is_cached || !self.pace.is_enabled() {
+            true => None,
+            false => Some(segment.volume.budget().take_turn(&self.io, Job::Read, |_| max_delay).await),
+        };
         let file = segment.volume.files.open_to_read(&segment.path).await?;
         let since = self.io.cached_now();
         self.revoke_evicted_claims(key, &file, &range);
@@ -282,7 +288,7 @@ impl ColdReader {
 
     /// Waits for a permit to read from a segment file.
     pub(super) async fn read_permit(&self, volume: &Volume) -> OwnedPermit {
-        self.reads(volume).acquire(|| volume.producers().is_active(self.io.cached_now())).await
+        self.reads(volume).acquire(|| volume.budget().has_producers(self.io.cached_now())).await
     }
 
     /// As [`read_permit`](Self::read_permit), but throttled if producers are active or become active during the wait.

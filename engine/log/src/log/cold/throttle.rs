@@ -12,11 +12,12 @@ use std::time::Duration;
 
 use thalweg_engine_io::bounds::COLD_CHUNK_BYTES;
 use thalweg_engine_io::io::Monotonic;
+use thalweg_engine_journal::disk::Load;
 
 use super::cpu_load::{CpuLoad, CpuTimes};
 use crate::bounds::{
     CATCH_UP_FACTOR, COLD_DEFERRAL_MAX, COLD_PACED_FOR, COLD_WAIT_MAX, LOW_BYTE_RATE_MAX,
-    MODERATE_BATCH_RATE_MAX, MODERATE_BYTE_RATE_MAX, PRODUCED_RATE_WINDOW,
+    MODERATE_BATCH_RATE_MAX, MODERATE_BYTE_RATE_MAX,
 };
 
 /// A shard's throttle for cold reads.
@@ -24,13 +25,8 @@ use crate::bounds::{
 pub(crate) struct ColdThrottle {
     /// The throttled read rate. None disables throttling.
     bytes_per_second: Option<f64>,
-    /// Until when producers count as active after the last append.
-    paced_until: Cell<Monotonic>,
-    /// The current measurement window: its start, and the bytes and batches appended since.
-    window: Cell<(Monotonic, u64, u64)>,
-    /// Bytes and batches appended per second in the previous window.
-    produced_rate: Cell<f64>,
-    batch_rate: Cell<f64>,
+    /// The shard's appends to all disks, since this throttle protects its core too.
+    pub load: Load,
     cpu: CpuLoad,
     /// The earliest time at which the next throttled read may start.
     next_slot: Cell<Monotonic>,
@@ -58,30 +54,22 @@ impl ColdThrottle {
         }
     }
 
-    pub fn note_appended(&self, bytes: usize, now: Monotonic) {
-        self.paced_until.set(now.after(COLD_PACED_FOR));
-        let (began, before, batches) = self.window.get();
-        let (passed, bytes, batches) = (now.since(began), before + bytes as u64, batches + 1);
-        if passed < PRODUCED_RATE_WINDOW {
-            return self.window.set((began, bytes, batches));
-        }
-        self.produced_rate.set(bytes as f64 / passed.as_secs_f64());
-        self.batch_rate.set(batches as f64 / passed.as_secs_f64());
-        self.window.set((now, 0, 0));
+    pub fn is_enabled(&self) -> bool {
+        self.bytes_per_second.is_some()
     }
 
     /// Whether appends leave the shard CPU to spare.
     pub fn is_load_moderate(&self, now: Monotonic, cpu_time: impl FnOnce() -> CpuTimes) -> bool {
-        let rate = self.produced_rate.get();
-        self.batch_rate.get() <= MODERATE_BATCH_RATE_MAX
-            && (rate <= LOW_BYTE_RATE_MAX
-                || self.cpu.has_spare(now, cpu_time).unwrap_or(rate <= MODERATE_BYTE_RATE_MAX))
+        let rates = self.load.rates();
+        rates.batches <= MODERATE_BATCH_RATE_MAX
+            && (rates.bytes <= LOW_BYTE_RATE_MAX
+                || self.cpu.has_spare(now, cpu_time).unwrap_or(rates.bytes <= MODERATE_BYTE_RATE_MAX))
     }
 
     /// The current read limit in bytes per second. None while reads are not throttled.
     fn rate(&self, now: Monotonic) -> Option<f64> {
-        let set = self.bytes_per_second.filter(|_| now < self.paced_until.get())?;
-        Some(set.max(self.produced_rate.get() * CATCH_UP_FACTOR))
+        let set = self.bytes_per_second.filter(|_| self.load.quiet_for(now) < COLD_PACED_FOR)?;
+        Some(set.max(self.load.rates().bytes * CATCH_UP_FACTOR))
     }
 
     /// Whether reads are being throttled.

@@ -22,6 +22,7 @@ use thalweg_engine_journal::disk::linger::{Ended, Linger};
 use thalweg_engine_journal::journal::commit::Entry;
 use thalweg_engine_journal::journal::{CommitObserver, CommitTicket, Lane};
 
+use super::duty::Duty;
 use super::gap_between;
 use super::load::Load;
 use crate::bounds::CHUNK_BYTES_MAX;
@@ -43,6 +44,18 @@ struct DirectWriter {
     waiting: Option<Waiting>,
     is_running: bool,
     linger: Linger,
+    duty: Duty,
+}
+
+impl DirectWriter {
+    fn new(now: Monotonic) -> Box<DirectWriter> {
+        Box::new(DirectWriter {
+            waiting: None,
+            is_running: false,
+            linger: Linger::new(now),
+            duty: Duty::new(now),
+        })
+    }
 }
 
 /// Batches that the next write makes durable.
@@ -61,6 +74,11 @@ impl Direct {
     /// Whether the load is high enough to bypass the journal.
     fn is_wanted(&self) -> bool {
         self.load.is_large()
+    }
+
+    /// Whether direct writes could be slower without limiting the producers.
+    pub(crate) fn has_time_to_spare(&self) -> bool {
+        self.on.as_ref().is_some_and(|on| on.duty.has_time_to_spare())
     }
 
     /// Whether no direct write is queued or in flight.
@@ -100,6 +118,7 @@ impl Direct {
     fn note_written(&mut self, written: &Waiting, began: Monotonic, now: Monotonic) {
         self.end = written.end;
         let Some(on) = &mut self.on else { return };
+        on.duty.note_write(began, now);
         on.linger.note(&Ended {
             began,
             now,
@@ -156,8 +175,7 @@ pub(super) async fn begin_direct(log: &Rc<Log>) {
     {
         return;
     }
-    state.direct_appends().on =
-        Some(Box::new(DirectWriter { waiting: None, is_running: false, linger: Linger::new(log.io.now()) }));
+    state.direct_appends().on = Some(DirectWriter::new(log.io.now()));
     tracing::debug!(
         "Writing large appends to {} directly to its segments from offset {}",
         log.name,
@@ -300,8 +318,7 @@ mod tests {
             direct.queue(Offset::new(end), 10, now, room.try_acquire(1).unwrap()).ok().map(|queued| queued.1)
         };
         assert_eq!(starts_writer(&mut direct, 1), None);
-        direct.on =
-            Some(Box::new(DirectWriter { waiting: None, is_running: false, linger: Linger::new(now) }));
+        direct.on = Some(DirectWriter::new(now));
         assert_eq!([1, 2].map(|end| starts_writer(&mut direct, end)), [Some(true), Some(false)]);
         assert_eq!(direct.take_waiting().map(|it| (it.end.get(), it.bytes)), Some((2, 20)));
         assert!(!direct.is_idle());

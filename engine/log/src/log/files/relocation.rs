@@ -164,20 +164,19 @@ pub struct Copy {
     parts: BTreeMap<Offset, Part>,
     /// Files that were written since they were last synced.
     unsynced: Vec<(PathBuf, File)>,
-    /// The throttle. None if the log grows faster than a throttled copy.
-    throttle: Option<Throttle>,
+    /// False if the log grows faster than a throttled copy.
+    is_throttled: bool,
 }
 
 impl Copy {
     pub fn new(log: &Log, relocation: &Rc<Relocation>) -> Copy {
-        let (io, volumes) = (log.io().clone(), vec![log.volume(), Rc::clone(&relocation.target)]);
-        let throttle = Some(Throttle::new(&io, volumes, None, &relocation.stopped));
-        Copy { io, relocation: Rc::clone(relocation), parts: BTreeMap::new(), unsynced: Vec::new(), throttle }
+        let (io, relocation) = (log.io().clone(), Rc::clone(relocation));
+        Copy { io, relocation, parts: BTreeMap::new(), unsynced: Vec::new(), is_throttled: true }
     }
 
-    /// Removes the throttle, so that the copy stops yielding to appends.
+    /// From now on the copy does not yield to appends.
     pub fn stop_throttling(&mut self) {
-        self.throttle = None;
+        self.is_throttled = false;
     }
 
     pub fn bytes(&self) -> u64 {
@@ -242,6 +241,9 @@ impl Copy {
         let to = FileKind::Log.path_at(&self.relocation.directory, base);
         let mode = if known.is_some() { OpenMode::Direct } else { OpenMode::DirectCreate };
         let target = self.io.open(&to, mode).await.context("open", &to)?;
+        let volumes = [log.volume(), Rc::clone(&self.relocation.target)];
+        let mut throttle =
+            self.is_throttled.then(|| Throttle::new(&self.io, &volumes, None, &self.relocation.stopped));
         while part.copied < segment.bytes {
             let step = segment.bytes.min(part.copied + RELOCATION_STEP_BYTES);
             while part.copied < step {
@@ -250,7 +252,7 @@ impl Copy {
                 let claim = room.claim_spare(window_bytes).ok_or_else(no_room)?;
                 part.copied = copy_window((&source, &from), (&target, &to), part.copied, step).await?;
                 drop(claim);
-                if let Some(throttle) = &mut self.throttle {
+                if let Some(throttle) = &mut throttle {
                     throttle.slice(RELOCATION_WINDOW_BYTES).await;
                 }
             }

@@ -1,8 +1,8 @@
 //! Decides whether a segment write goes through the page cache, where later readers find it, or uses direct I/O.
 //!
 //! The page cache costs a copy. A log uses it while one of its readers lags. It also uses it for future
-//! readers while the shard has spare CPU, unless producers wait for the write or the log's append rate is
-//! negligible.
+//! readers while the shard has spare CPU, unless its append rate is negligible. A write that producers wait for does
+//! so only on a leader, and while it does not limit their rate.
 
 use thalweg_engine_format::span::Span;
 
@@ -18,8 +18,10 @@ pub(super) fn should_cache_write(log: &Log, is_commit: bool) -> bool {
         let of_process = driver.process_cpu() / u32::from(log.tails.shards());
         [driver.cpu_wanted(), of_process].map(|time| time.saturating_sub(polled))
     };
+    let may_be_slower =
+        || !is_commit || log.replica.leads() && log.state().journal().direct.has_time_to_spare();
     log.reader.lag(log.offsets().end(), now)
-        || !is_commit
+        || may_be_slower()
             && log.cold.pace.is_load_moderate(now, cpu_time)
             && log.state.borrow().tail().growth_rate(now) >= CACHED_LOG_RATE_MIN
 }
