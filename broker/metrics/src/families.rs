@@ -282,6 +282,9 @@ fn shards(out: &mut Exposition, view: &View<'_>) {
         "Longest stall of a shard since the broker started.",
     );
     stalls().for_each(|(name, stalls)| longest.sample(&[("shard", name)], stalls.longest.as_secs_f64()));
+    let calls: u64 =
+        view.responses.iter().filter_map(|response| Some(response.sample.as_ref()?.cross_shard_calls)).sum();
+    out.counter("thalweg_cross_shard_calls_total", "Calls from one shard to another.", calls);
 }
 
 fn replicas(out: &mut Exposition, view: &View<'_>) {

@@ -34,6 +34,7 @@ pub(crate) struct Sample {
     pub unsent_bytes: usize,
     pub zero_copy: ZeroCopyStats,
     pub stalls: Stalls,
+    pub cross_shard_calls: u64,
     pub cache_bytes: usize,
     pub cache_hits_and_misses: (u64, u64),
     pub cold: ColdTotals,

@@ -84,6 +84,7 @@ pub(crate) async fn take_sample(sampler: &Sampler, traffic: &mut TrafficSums) ->
         unsent_bytes: sampler.connections.unsent_bytes(),
         zero_copy: sampler.shard.io.zero_copy_stats(),
         stalls: sampler.shard.io.stalls(),
+        cross_shard_calls: sampler.shard.mesh().sent_calls(),
         cache_bytes: sampler.shard.storage.cache_bytes(),
         cache_hits_and_misses: sampler.shard.storage.cache_hits_and_misses(),
         cold: sampler.shard.storage.cold_totals(),

@@ -105,6 +105,7 @@ impl<C: 'static> MeshEnd<C> {
             targets,
             calls_per_pair,
             calls: RefCell::default(),
+            sent_calls: Cell::new(0),
         });
         io.add_inbox(Rc::clone(&attached) as Rc<dyn Inbox>);
         Mesh(attached)
@@ -142,6 +143,7 @@ struct Attached<C> {
     targets: Vec<Target>,
     calls_per_pair: usize,
     calls: RefCell<Slab<Call>>,
+    sent_calls: Cell<u64>,
 }
 
 /// The caller's state of a call in flight.
@@ -174,6 +176,11 @@ impl<C: 'static> Mesh<C> {
         self.0.mailbox.shards()
     }
 
+    /// How many calls this shard has made to others.
+    pub fn sent_calls(&self) -> u64 {
+        self.0.sent_calls.get()
+    }
+
     /// A permit to hold during a [`call`](Self::call) that may wait for a disk, so that some credits stay
     /// free for other calls. Permits are granted in FIFO order. A call to the caller's own shard needs none.
     pub async fn long_call(&self, target: ShardId) -> Option<OwnedPermit> {
@@ -200,6 +207,7 @@ impl<C: 'static> Mesh<C> {
         let call = self.0.begin_call(target, credit)?;
         let envelope = Box::new(Envelope { caller, call, work: Some(f), output: None });
         self.0.mailbox.send(target, Message::Request(envelope));
+        self.0.sent_calls.update(|calls| calls + 1);
         let returned = Arrival { calls: &self.0.calls, call, arrived: false }.await?;
         let output = returned.downcast::<Envelope<F, R>>().ok().and_then(|envelope| envelope.output);
         let Some(output) = output else { unreachable!("a reply has the output of its call") };
