@@ -51,6 +51,9 @@ struct Arguments {
     /// The filter must match the whole name.
     #[arg(long)]
     exact: bool,
+    /// The number of shards instead of the default.
+    #[arg(long)]
+    shards: Option<u16>,
     /// Prints the names.
     #[arg(long)]
     list: bool,

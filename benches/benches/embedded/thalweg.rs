@@ -18,6 +18,9 @@ pub fn open(dir: &Path, case: Case, arguments: &Arguments) -> Box<dyn Logs> {
     if arguments.epoll {
         options = options.driver(DriverChoice::Epoll);
     }
+    if let Some(shards) = arguments.shards {
+        options = options.shards(shards);
+    }
     if let Some(micros) = arguments.busy_poll_us {
         options = options.busy_poll(Duration::from_micros(micros));
     }

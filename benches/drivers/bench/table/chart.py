@@ -10,14 +10,16 @@ from html import escape
 
 from . import verdict
 from .report import Report, Result
-from .targets import BATCH_RATE, CPU, DISK, OS, RECORD_CPU, ROWS, THALWEGS, THROUGHPUT, Line
+from .targets import BATCH_RATE, CPU, DISK, KAFKA_SYNC, OS, OURS, RECORD_CPU, ROWS, SHARDED, SHARDS, THROUGHPUT, Line
 from .text import DRIVERS, kafkas_shortfall, measured, ratio, title
 
-WIDTH, TOP, ROW_HEIGHT, BAR_HEIGHT, FOOTER, FOOTNOTE = 880, 96, 36, 13, 34, 14
+WIDTH, TOP, ROW_HEIGHT, BAR_HEIGHT, FOOTER, FOOTNOTE = 880, 116, 66, 13, 34, 14
 LABELS_RIGHT, PANEL_WIDTH = 214, 270
 INK, MUTED, STRIPE = "#1f2328", "#59636e", "#f3f5f7"
-COLORS = {OS: "#56b4e9", DISK: "#0b5cad"}
-LEGEND = {OS: "Thalweg, durability=os (page cache, as Kafka)", DISK: "Thalweg, durability=disk (synced)"}
+COLORS = {OS: "#56b4e9", DISK: "#0b5cad", SHARDED: "#009e73", KAFKA_SYNC: "#8c959f"}
+BARS = (*OURS, KAFKA_SYNC)
+LEGEND = {OS: "Thalweg, durability=os (page cache, as Kafka)", DISK: "Thalweg, durability=disk (synced)",
+          SHARDED: f"The same, {SHARDS} shards sharing the cores with the load", KAFKA_SYNC: "Kafka, flush.messages=1 (synced)"}
 
 
 @dataclass(frozen=True)
@@ -47,7 +49,7 @@ def ratios(name: str, result: Result, metric: str) -> dict[str, float]:
     """By column. Empty if the row does not compare this metric with Kafka, or if a Kafka has failed."""
     if not any(line.metric == metric and not line.absolute for line in ROWS[name].lines):
         return {}
-    return {column: found.value for column in THALWEGS if (found := verdict.score(result, column, Line(metric)))}
+    return {column: found.value for column in BARS if (found := verdict.score(result, column, Line(metric)))}
 
 
 def bars(panel: Panel, rows: list[tuple[str, Result]]) -> Iterator[str]:
@@ -62,7 +64,7 @@ def bars(panel: Panel, rows: list[tuple[str, Result]]) -> Iterator[str]:
         if not row and result.rate and THROUGHPUT in panel.metrics:
             yield label(kafka + 8, top + 18, "fixed rate", f'font-size="12" fill="{MUTED}"')
         for column, value in row.items():
-            y, end = top + THALWEGS.index(column) * (BAR_HEIGHT + 2), panel.left + value * unit
+            y, end = top + BARS.index(column) * (BAR_HEIGHT + 2), panel.left + value * unit
             if reason := verdict.shortfall(result, column):
                 yield label(panel.left, y + 11, reason, f'font-size="12" fill="{COLORS[column]}"')
                 continue
@@ -74,9 +76,10 @@ def bars(panel: Panel, rows: list[tuple[str, Result]]) -> Iterator[str]:
 
 
 def legend() -> Iterator[str]:
-    for column, left in zip(THALWEGS, (panel.left for panel in PANELS), strict=True):
-        yield box(left, 20, BAR_HEIGHT, BAR_HEIGHT, COLORS[column])
-        yield label(left + 19, 31, LEGEND[column])
+    for index, column in enumerate(BARS):
+        left, top = PANELS[index % 2].left, 20 + 20 * (index // 2)
+        yield box(left, top, BAR_HEIGHT, BAR_HEIGHT, COLORS[column])
+        yield label(left + 19, top + 11, LEGEND[column])
 
 
 def svg(report: Report) -> str:
@@ -93,7 +96,7 @@ def svg(report: Report) -> str:
         top = TOP + index * ROW_HEIGHT
         if index % 2 == 0:
             parts.append(box(8, top, WIDTH - 16, ROW_HEIGHT, STRIPE))
-        parts.append(label(LABELS_RIGHT, top + 22, title(name, result), 'text-anchor="end"'))
+        parts.append(label(LABELS_RIGHT, top + ROW_HEIGHT / 2 + 4, title(name, result), 'text-anchor="end"'))
     parts += [part for panel in PANELS for part in bars(panel, rows)]
     footer = f"Relative to the better Kafka measured (3.2.0, 4.4.0). {DRIVERS[report.io_driver]}; {report.machine}."
     parts.append(label(16, height - 13, footer, f'font-size="11" fill="{MUTED}"'))

@@ -1,7 +1,7 @@
 """Measures the table of docs/performance.md and draws the README's chart: Kafka 3.2.0 and 4.4.0, Thalweg with durability=os
 and disk, and the bare io_uring floor, on this machine's disk while retention deletes segments.
 
-    bench-kafka                                  the default rows, in about 50 minutes
+    bench-kafka                                  the default rows, in about an hour
     bench-kafka --write-docs                     the same, written to docs/performance.md and docs/charts
     bench-kafka --all-rows                       also groups, TLS, the Java client and more
     bench-kafka --row 64k --skip-kafka           one row, without the JVMs
@@ -44,7 +44,7 @@ CHART = ROOT / "docs/charts/kafka-comparison.svg"
 FREE_GB_MIN = 20
 # The row `partitions` deletes nothing, and writes about this much.
 PARTITIONS_GB = 20
-MINUTES = 55
+MINUTES = 70
 # For the last row, which may take longer than estimated.
 RESERVE_S = 45
 SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
@@ -79,7 +79,7 @@ def parse(arguments: list[str]) -> argparse.Namespace:
     option("--skip-floor", action="store_true", help="leave the floor out")
     option("--rounds", type=int, default=3, choices=range(1, 100), metavar="N", help="rounds of a row (3); 4x for pauses")
     option("--scale", type=positive, default=1, metavar="FACTOR", help="multiplies all measurement and warm-up times (1)")
-    option("--minutes", type=positive, help="a late run shortens its windows to end in time (55, or none for longer runs)")
+    option("--minutes", type=positive, help="a late run shortens its windows to end in time (70, or none for longer runs)")
     option("--tail-rate", type=positive, metavar="MB/S", help="rate of the `tail` rows (Kafka's highest, or 300 without Kafka)")
     option("--io-driver", choices=("auto", "uring", "epoll"), default="auto", help="auto uses epoll if uring fails, and says so")
     option("--server-cpus", type=cpu_list, default="0", metavar="LIST", help="cores of the server (0)")

@@ -8,12 +8,13 @@ from bench import disks
 
 from . import even, groups, keyed, measure, reads, search
 from .measure import Measure, Window
-from .targets import COLUMNS, FLOOR, KAFKA_3, KAFKA_4, KAFKAS, KEYED_PARTITIONS, THALWEGS
+from .targets import FLOOR, KAFKA_3, KAFKA_4, KAFKA_SYNC, KAFKAS, KEYED_PARTITIONS, OURS, PLAIN_COLUMNS, SHARDED, THALWEGS
 from .testbed import Deployment
 from .topics import Layout
 
 BROKERS = (*KAFKAS, *THALWEGS)
 NEWEST = (KAFKA_4, *THALWEGS)
+WRITERS = (*PLAIN_COLUMNS, KAFKA_SYNC, SHARDED)
 REPLAY_BYTES = 1_200_000_000
 WARM_UP_BYTES = 100_000_000
 
@@ -71,16 +72,17 @@ class Procedure:
 def longest_pause(full_load_row: str, *arguments: object) -> Procedure:
     """Follows the row with the same batches at full speed, so Kafka needs no further warm-up."""
     partitions = 16 if full_load_row == "16k" else 4
-    return Procedure(measure.fixed_rate(full_load_row, *arguments), COLUMNS, churning(partitions), Window(0.3, 1.5), 1, warm_s=0,
-                     rounds_factor=4, rate=300, full_load_row=full_load_row, floor_writes_once=full_load_row != "16k")
+    return Procedure(measure.fixed_rate(full_load_row, *arguments), PLAIN_COLUMNS, churning(partitions), Window(0.3, 1.5), 1,
+                     warm_s=0, rounds_factor=4, rate=300, full_load_row=full_load_row,
+                     floor_writes_once=full_load_row != "16k")
 
 
 def keyed_rows(partitions: int) -> dict[str, Procedure]:
     """Both share a topic."""
-    columns, layouts, setup_s = (*NEWEST, FLOOR), (Layout(partitions, is_keyed=True),), 1 + partitions / 200
+    columns, layouts, setup_s = (*NEWEST, SHARDED, FLOOR), (Layout(partitions, is_keyed=True),), 1 + partitions / 200
     return {
         f"app-{partitions}": Procedure(keyed.application, columns, layouts, Window(1, 5), 1, setup_s, warm_s=40, rate=5),
-        f"keyed-{partitions}": Procedure(keyed.full_speed, columns, layouts, Window(1, 3), 1.5, warm_s=16),
+        f"keyed-{partitions}": Procedure(keyed.full_speed, (*columns, KAFKA_SYNC), layouts, Window(1, 3), 1.5, warm_s=16),
     }
 
 
@@ -105,15 +107,15 @@ FEW_AND_MANY = (Layout(256, is_unbounded=True), Layout(2000, is_unbounded=True))
 # In the order of the run: rows that share topics or servers are neighbours. The Java client and TLS come after the rows
 # whose compiled code they would invalidate in Kafka.
 PROCEDURES = {
-    "1k": Procedure(measure.full_load("1k"), COLUMNS, churning(64), FULL_LOAD, 0.8, setup_s=4),
-    "16k": Procedure(measure.full_load("16k"), COLUMNS, churning(16), FULL_LOAD, 1, setup_s=4),
+    "1k": Procedure(measure.full_load("1k"), WRITERS, churning(64), FULL_LOAD, 0.8, setup_s=4),
+    "16k": Procedure(measure.full_load("16k"), WRITERS, churning(16), FULL_LOAD, 1, setup_s=4),
     "tail": longest_pause("16k"),
-    "steady": Procedure(measure.fixed_rate("16k"), COLUMNS, churning(16), Window(0.5, 2), 0.7, rate=40),
+    "steady": Procedure(measure.fixed_rate("16k"), WRITERS, churning(16), Window(0.5, 2), 0.7, rate=40),
     "lz4": compressed("lz4"),
     "zstd": compressed("zstd"),
-    "64k": Procedure(measure.full_load("64k"), COLUMNS, churning(4), FULL_LOAD, 1, setup_s=3, floor_writes_once=True),
+    "64k": Procedure(measure.full_load("64k"), WRITERS, churning(4), FULL_LOAD, 1, setup_s=3, floor_writes_once=True),
     "tail-64k": longest_pause("64k", *FULL_BATCHES),
-    "1m": Procedure(measure.full_load("1m", in_flight=1), COLUMNS, churning(4), FULL_LOAD, 1, floor_writes_once=True),
+    "1m": Procedure(measure.full_load("1m", in_flight=1), WRITERS, churning(4), FULL_LOAD, 1, floor_writes_once=True),
     "tail-1m": longest_pause("1m", *FULL_BATCHES, "--in-flight", 1),
     **{name: procedure for count in KEYED_PARTITIONS for name, procedure in keyed_rows(count).items()},
     "session": Procedure(keyed.session, THALWEGS, (Layout(16, is_keyed=True), Layout(2000, is_keyed=True)), Window(0.5, 2), 4,
@@ -123,9 +125,11 @@ PROCEDURES = {
     "tls": Procedure(measure.tls, NEWEST, churning(4), FULL_LOAD, 1, warm_s=28),
     "java": Procedure(measure.java, BROKERS, churning(4), Window(1.5, 3), 2, setup_s=1.5, warm_s=16,
                       warm_up=measure.java_warm_up, deployment=Deployment.UNPINNED, rate=10),
-    "replay": Procedure(reads.from_memory(), BROKERS, REPLAYED, REPLAY, 1.3, setup_s=6, warm_s=0, replays=True),
+    "replay": Procedure(reads.from_memory(), (*BROKERS, SHARDED), REPLAYED, REPLAY, 1.3, setup_s=6, warm_s=0,
+                        replays=True),
     "replay-16k": Procedure(reads.from_memory(*reads.SMALL_FETCHES), BROKERS, REPLAYED, REPLAY, 1.3, warm_s=0, replays=True),
-    "cold-replay": Procedure(reads.from_disk, COLUMNS, REPLAYED, NO_WINDOW, 2.2, warm_s=0, replays=True, lacks=cold_replay_lacks),
+    "cold-replay": Procedure(reads.from_disk, PLAIN_COLUMNS, REPLAYED, NO_WINDOW, 2.2, warm_s=0, replays=True,
+                             lacks=cold_replay_lacks),
     "replay-tls": Procedure(reads.from_memory(tls=True), NEWEST, REPLAYED, REPLAY, 1.3, warm_s=24, replays=True),
     "app-tls": Procedure(keyed.application_with_tls, NEWEST, (Layout(256, is_keyed=True),), Window(1, 5), 1, setup_s=2, warm_s=40,
                          rate=5),
@@ -145,7 +149,7 @@ PROCEDURES = {
                        deployment=Deployment.CLOUD, lacks=cloud_lacks),
     "cloud-keyed": on_cloud_disk(20, 300),
     "cloud-keyed-40": on_cloud_disk(40, 60),
-    "cloud-even": replace(on_cloud_disk(20, 60), measure=even.steady, window=Window(15, 60)),
+    "cloud-even": replace(on_cloud_disk(20, 60), measure=even.steady, columns=OURS, window=Window(15, 60)),
     "partitions": Procedure(measure.partitions, THALWEGS, FEW_AND_MANY, Window(1, 2.5), 5, setup_s=8,
                             deployment=Deployment.MANY_FILES),
 }

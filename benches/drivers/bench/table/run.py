@@ -98,7 +98,7 @@ class Run:
         return subjects
 
     def warm_new_jvms(self, procedure: Procedure, servers: dict[str, Server], result: Result) -> None:
-        cold = {column: server for column, server in servers.items() if server.is_jvm and server not in self.warm}
+        cold = {column: server for column, server in servers.items() if column in KAFKAS and server not in self.warm}
         if not cold:
             return
         steps = warm_up.STEPS[procedure.deployment]

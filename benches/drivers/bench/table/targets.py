@@ -5,7 +5,12 @@ from dataclasses import dataclass
 KAFKA_3, KAFKA_4, OS, DISK, FLOOR = "kafka 3.2.0", "kafka 4.4.0", "thalweg os", "thalweg disk", "floor"
 KAFKAS = (KAFKA_3, KAFKA_4)
 THALWEGS = (OS, DISK)
-COLUMNS = (*KAFKAS, *THALWEGS, FLOOR)
+PLAIN_COLUMNS = (*KAFKAS, *THALWEGS, FLOOR)
+# Some rows also have Kafka with flush.messages=1, and `disk` with many shards, which share all cores with the load.
+SHARDS = 16
+KAFKA_SYNC, SHARDED = "kafka 4.4.0 sync", f"thalweg disk {SHARDS} shards"
+OURS = (*THALWEGS, SHARDED)
+COLUMNS = (*KAFKAS, KAFKA_SYNC, *OURS, FLOOR)
 
 THROUGHPUT, AGAIN, CPU = "MB/s", "MB/s, read again", "CPU s/GB"
 P50, P99, P99_9, PAUSE = "p50 ms", "p99 ms", "p99.9 ms", "longest pause ms"

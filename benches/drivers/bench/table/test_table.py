@@ -31,11 +31,13 @@ from .targets import (
     FROM_DISK,
     KAFKA_3,
     KAFKA_4,
+    KAFKA_SYNC,
     OS,
     PAUSE,
     RATE_REACHED,
     RECORD_CPU,
     ROWS,
+    SHARDED,
     THROUGHPUT,
     Line,
     Row,
@@ -97,7 +99,7 @@ class Verdicts(unittest.TestCase):
     def test_a_failed_kafka_leaves_no_verdict_and_no_bar(self):
         rows = {"64k": result(THROUGHPUT, SPEEDS, errors={KAFKA_4: "gone"})}
         self.assertEqual(cells(text.verdict_table, rows, THROUGHPUT)[2:4], ["", "≥ 2x: no verdict (Kafka failed)"])
-        self.assertEqual(cells(text.figure_table, rows, THROUGHPUT)[3:5], ["**failed**", "500"])
+        self.assertEqual(cells(text.figure_table, rows, THROUGHPUT)[3:6], ["**failed**", "", "500"])
         self.assertNotIn("64 KB", chart.svg(report(rows)))
         self.assertIsNone(verdict.is_met(result(PAUSE, {OS: [5]}, errors={KAFKA_3: "gone"}), OS, ROWS["tail"].lines[0]))
 
@@ -106,7 +108,7 @@ class Verdicts(unittest.TestCase):
                                    DISK: {CPU: 2, RATE_REACHED: 0.97}}], rate=40)}
         outcomes = [cell.partition(": ")[2] for cell in cells(text.verdict_table, rows, CPU)[3::2]]
         self.assertEqual(outcomes, ["met", "**missed** (rate not held)"])
-        self.assertEqual(cells(text.figure_table, rows, CPU)[4:6], ["1 (0.10x)", "2† (0.20x)"])
+        self.assertEqual(cells(text.figure_table, rows, CPU)[5:7], ["1 (0.10x)", "2† (0.20x)"])
         self.assertIn("† The fixed rate was not held", text.figures(report(rows)))
         drawing = chart.svg(report(rows))
         self.assertEqual([words in drawing for words in ("0.10x<", "0.20x", "rate not held")], [True, False, True])
@@ -148,7 +150,7 @@ class Verdicts(unittest.TestCase):
 @mock.patch.dict(ROWS, WITH_TARGETS)
 class Rendering(unittest.TestCase):
     def test_the_table_for_users_has_figures_and_ratios(self):
-        expected = ["64 KB x4", "MB/s", "100", "200", "500 (2.50x)", "250 (1.25x)", "500"]
+        expected = ["64 KB x4", "MB/s", "100", "200", "", "500 (2.50x)", "250 (1.25x)", "", "500"]
         self.assertEqual(cells(text.figure_table, WITH_FLOOR, THROUGHPUT), expected)
         self.assertNotRegex(text.figures(report(WITH_FLOOR)), "[Tt]arget|missed|†")
 
@@ -162,13 +164,17 @@ class Rendering(unittest.TestCase):
         for render in (text.figures, text.verdicts):
             self.assertIn("at commit abc, on io_uring: a <small> machine.", render(report(WITH_FLOOR)))
 
+    def test_many_shards_are_compared_with_the_kafka_that_does_not_sync(self):
+        rows = {"64k": result(THROUGHPUT, {KAFKA_4: [200], KAFKA_SYNC: [900], SHARDED: [300]})}
+        self.assertEqual(cells(text.figure_table, rows, THROUGHPUT)[3:8], ["200", "900", "", "", "300 (1.50x)"])
+
     def test_an_absolute_figure_has_no_ratio(self):
-        self.assertEqual(cells(text.figure_table, {"cloud": result(THROUGHPUT, SPEEDS)}, THROUGHPUT)[4], "500")
+        self.assertEqual(cells(text.figure_table, {"cloud": result(THROUGHPUT, SPEEDS)}, THROUGHPUT)[5], "500")
 
     def test_failed_and_skipped_cells_say_so(self):
         failed, skipped = {"64k": result(THROUGHPUT, SPEEDS, errors={OS: "gone"})}, {"behind": Result(skipped="needs root")}
-        self.assertEqual(cells(text.figure_table, failed, THROUGHPUT)[4], "**failed**")
-        self.assertEqual(cells(text.figure_table, skipped, THROUGHPUT)[4], "needs root")
+        self.assertEqual(cells(text.figure_table, failed, THROUGHPUT)[5], "**failed**")
+        self.assertEqual(cells(text.figure_table, skipped, THROUGHPUT)[5], "needs root")
         self.assertEqual(cells(text.verdict_table, skipped, THROUGHPUT)[3], "≥ 0.9x: not measured")
 
     def test_epoll_is_named_in_the_header(self):

@@ -17,10 +17,10 @@ from system.harness.keys import Keys
 
 from . import servers, topics
 from .servers import Server, wait_for
-from .targets import DISK, FLOOR, KAFKAS, OS
+from .targets import DISK, FLOOR, KAFKA_4, KAFKA_SYNC, KAFKAS, OS, SHARDED, SHARDS
 from .topics import Layout
 
-DURABILITIES = {OS: {"durability": "os"}, DISK: {"durability": "disk"}}
+DURABILITIES = {OS: {"durability": "os"}, DISK: {"durability": "disk"}, KAFKA_SYNC: {"flush.messages": "1"}}
 FREE_BYTES_MIN = 4_000_000_000
 DELETES_DEADLINE_S = 5
 IDLE_DISK_DEADLINE_S = 0.5
@@ -122,10 +122,11 @@ class Testbed:
 
     def server(self, column: str, deployment: Deployment, once: bool = False) -> Server:
         """Starts it unless it runs, and leaves a JVM suspended."""
+        column = KAFKA_4 if column == KAFKA_SYNC else column
         if column in KAFKAS:
             key = f"{column} cluster" if deployment is Deployment.CLUSTER else column
         else:
-            key = f"floor {once}" if column == FLOOR else f"thalweg {deployment.name}"
+            key = f"floor {once}" if column == FLOOR else f"thalweg {deployment.name} {column == SHARDED}"
         if key in self.running and not self.running[key].is_alive():
             self.running.pop(key).discard()
         if key not in self.running:
@@ -151,12 +152,14 @@ class Testbed:
             return servers.Floor(home, self.server_cpus, once)
         kinds = {Deployment.CLOUD: servers.CloudThalweg, Deployment.LARGE_CLOUD: servers.LargeCloudThalweg,
                  Deployment.MANY_FILES: servers.ManyFilesThalweg}
-        cpus = self.all_cpus if deployment is Deployment.UNPINNED else self.server_cpus
-        return kinds.get(deployment, servers.Thalweg)(home, cpus, self.driver, self.keys)
+        cpus = self.all_cpus if deployment is Deployment.UNPINNED or column == SHARDED else self.server_cpus
+        made = kinds.get(deployment, servers.Thalweg)(home, cpus, self.driver, self.keys)
+        made.settings |= {"num.shards": str(SHARDS)} if column == SHARDED else {}
+        return made
 
     def subject(self, column: str, server: Server, layouts: tuple[Layout, ...], shares_cores: bool) -> Subject:
         """Creates and fills the topics that the column lacks, and deletes its others."""
-        cpus = (self.all_cpus, self.all_cpus) if shares_cores else (self.server_cpus, self.load_cpus)
+        cpus = (self.all_cpus, self.all_cpus) if shares_cores or column == SHARDED else (self.server_cpus, self.load_cpus)
         filled = self.filled.setdefault((server, column), {})
         names = [filled.get(layout) or f"bench{next(self.numbers)}" for layout in layouts]
         if not server.has_topics:

@@ -19,8 +19,10 @@ from .targets import (
     JIT_SHARE,
     KEPT_UP,
     LOAD_BUSY,
+    OURS,
     RATE_REACHED,
     ROWS,
+    SHARDS,
     THALWEGS,
     Line,
 )
@@ -56,7 +58,7 @@ def figure_cell(result: Result, column: str, line: Line) -> str:
     if value is None:
         return ""
     cell = number(value) + (SHORTFALL_MARK if verdict.shortfall(result, column) else "")
-    found = verdict.score(result, column, line) if column in THALWEGS and not line.absolute else None
+    found = verdict.score(result, column, line) if column in OURS and not line.absolute else None
     return f"{cell} ({ratio(found.value)}x)" if found else cell
 
 
@@ -117,7 +119,8 @@ def table(report: Report, titles: list[str], alignment: str, cells: Callable[[Re
 
 def figure_table(report: Report) -> Iterator[str]:
     suffix = " on epoll" if report.io_driver == "epoll" else ""
-    titles = ["Kafka 3.2.0", "Kafka 4.4.0", f"`os`{suffix}", f"`disk`{suffix}", "floor"]
+    titles = ["Kafka 3.2.0", "Kafka 4.4.0", "Kafka 4.4.0, synced", f"`os`{suffix}", f"`disk`{suffix}",
+              f"`disk`, {SHARDS} shards{suffix}", "floor"]
     return table(report, titles, "---:", lambda result, line: [figure_cell(result, column, line) for column in COLUMNS])
 
 
@@ -183,7 +186,7 @@ def paragraphs(*parts: str) -> str:
 
 def figures(report: Report) -> str:
     """What users read. Of the notes it keeps one, because a column that did less work is not comparable."""
-    legend = "Figures are medians of the rounds. Ratios (x) are to the better Kafka."
+    legend = "Figures are medians of the rounds. Ratios (x) are to the better Kafka that does not sync."
     lines = "\n".join(figure_table(report))
     footnote = f"{SHORTFALL_MARK} The fixed rate was not held, or the consumer fell behind." if SHORTFALL_MARK in lines else ""
     return paragraphs(f"{origin(report)}\n{legend}", lines, footnote)

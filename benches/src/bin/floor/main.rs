@@ -5,7 +5,8 @@
 //!         -> copy into a chunk -> segment writes of 1 MiB -> sync -> checkpoint -> the journal's quarter is free again
 //! fetch   -> wait for a commit -> copy the new batches out of the chunks -> respond
 //! ```
-//! It has one thread, one ring, no executor and no allocation per request. Like any server that outlasts its
+//! A thread has one ring, no executor and no allocation per request. Several threads share only the listener: each has its own
+//! connections, journal and offsets, so they are a floor for producers alone. Like any server that outlasts its
 //! journal, it writes every byte twice, and allocates, rolls, syncs and removes segments. With `--once`, each
 //! byte is written only once, into newly allocated blocks. Consumers need the chunks, so they are not served
 //! with `--once` or `--segments false`. The crate's documentation lists what the floor omits.
@@ -31,6 +32,8 @@ use std::mem;
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
 use std::num::NonZeroUsize;
 use std::os::fd::AsRawFd;
+use std::sync::{Arc, Barrier, mpsc};
+use std::thread;
 
 use clap::{ArgAction, Parser};
 use slab::Slab;
@@ -44,7 +47,7 @@ use segment::ALLOCATE_BYTES;
 use technique::Techniques;
 
 /// The bare-ring floor, driven by thalweg-loadgen
-#[derive(Debug, Parser)]
+#[derive(Clone, Debug, Parser)]
 struct Cli {
     #[command(flatten)]
     options: Options,
@@ -60,6 +63,9 @@ struct Cli {
     /// Address to listen on instead of 127.0.0.1, for a load in another network namespace
     #[arg(long, default_value_t = Ipv4Addr::LOCALHOST.into(), hide_default_value = true)]
     host: IpAddr,
+    /// Threads, each with a subdirectory of its own if there are several
+    #[arg(long, default_value_t = NonZeroUsize::MIN)]
+    threads: NonZeroUsize,
     #[command(flatten)]
     techniques: Techniques,
     /// Serve nothing: read a file of this size from the disk, validate and send it, and print the cost
@@ -96,8 +102,27 @@ fn main() -> Result<(), Box<dyn Error>> {
         return Ok(replay::measure(&cli.options, bytes.get(), cli.reader_cpu)?);
     }
     report::print_on_signal()?;
-    let mut floor = Floor::new(&cli)?;
-    report::print_listening(floor.listener.local_addr()?);
+    let listener = TcpListener::bind((cli.host, cli.options.port))?;
+    let (ready, (failures, failed)) = (Arc::new(Barrier::new(cli.threads.get())), mpsc::channel());
+    for number in 0..cli.threads.get() {
+        let (mut cli, listener, ready, failures) =
+            (cli.clone(), listener.try_clone()?, Arc::clone(&ready), failures.clone());
+        if cli.threads.get() > 1 {
+            std::fs::create_dir_all(&cli.options.dir)?;
+            cli.options.dir.push(format!("thread-{number}"));
+        }
+        thread::spawn(move || failures.send(serve(&cli, listener, &ready)));
+    }
+    drop(failures);
+    Ok(failed.recv()??)
+}
+
+/// Returns only with an error. The rings that wait for the listener get its connections in turn.
+fn serve(cli: &Cli, listener: TcpListener, ready: &Barrier) -> io::Result<()> {
+    let mut floor = Floor::new(cli, listener)?;
+    if ready.wait().is_leader() {
+        report::print_listening(floor.listener.local_addr()?);
+    }
     let mut finished = Vec::new();
     loop {
         floor.turn(&mut finished)?;
@@ -105,12 +130,11 @@ fn main() -> Result<(), Box<dyn Error>> {
 }
 
 impl Floor {
-    fn new(cli: &Cli) -> io::Result<Floor> {
-        let Cli { ref options, segments, once, segment_bytes, host, techniques, .. } = *cli;
+    fn new(cli: &Cli, listener: TcpListener) -> io::Result<Floor> {
+        let Cli { ref options, segments, once, segment_bytes, techniques, .. } = *cli;
         let path = journal::prepare(&options.dir, options.journal_bytes)?;
         let mut ring = Ring::new(techniques)?;
         let log = Log::new(&mut ring, options, &path, (segments && !once).then_some(segment_bytes), once)?;
-        let listener = TcpListener::bind((host, options.port))?;
         ring.accept(listener.as_raw_fd());
         Ok(Floor {
             listener,

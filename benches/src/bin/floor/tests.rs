@@ -146,7 +146,10 @@ fn start(options: &[&str]) -> Option<(&'static mut Floor, TempDir)> {
     let dir = TempDir::new_in(std::env::current_exe().unwrap().parent().unwrap()).unwrap();
     let common =
         ["floor", "--dir", dir.path().to_str().unwrap(), "--journal-bytes", "33554432", "--crc", "true"];
-    match Floor::new(&Cli::parse_from(common.iter().chain(options))) {
+    match Floor::new(
+        &Cli::parse_from(common.iter().chain(options)),
+        TcpListener::bind("127.0.0.1:0").unwrap(),
+    ) {
         Err(error) if matches!(error.kind(), ErrorKind::Unsupported | ErrorKind::PermissionDenied) => {
             writeln!(io::stderr(), "\nskipped floor: {options:?}: {error}").unwrap();
             None
