@@ -63,14 +63,21 @@ jobs:
         with:
           fetch-depth: 0
           persist-credentials: false
-      # Debian's Go and Node.js are too old.
+      # Debian's Python, Java, Go and Node.js are too old.
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 25
       - uses: actions/setup-go@v6
         with:
           go-version-file: scripts/lib/etcd/go.mod
           cache: false
       - uses: actions/setup-node@v5
         with:
-          node-version: 22
+          node-version: 26
       # For the S3 server of the step `tiered`.
       - uses: mamba-org/setup-micromamba@v2
         if: matrix.step == 'default' || matrix.step == 'tiered'
@@ -80,7 +87,7 @@ jobs:
         run: |
           git config --system --add safe.directory '*'
           apt-get update
-          apt-get install -y --no-install-recommends iproute2 kcat openjdk-17-jdk-headless procps python3-venv zstd
+          apt-get install -y --no-install-recommends iproute2 kcat procps zstd
           rustup toolchain install
 
       - name: Compare the tag with the version

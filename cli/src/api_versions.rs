@@ -5,9 +5,8 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::time::Duration;
 
-use kafka_protocol::messages::{ApiKey, OffsetCommitRequest, OffsetFetchRequest};
-use kafka_protocol::protocol::{Message, VersionRange};
-use thalweg_messages::{DescribeShareGroupOffsetsRequest, ShareAcknowledgeRequest, ShareFetchRequest};
+use kafka_protocol::messages::ApiKey;
+use kafka_protocol::protocol::VersionRange;
 
 use crate::client::{Connection, Node};
 use crate::failure::Failure;
@@ -68,26 +67,13 @@ fn listed(theirs: &BTreeMap<i16, VersionRange>) -> String {
             Ok(api) => format!(
                 "\t{api:?}({key}): {} [usable: {}]",
                 span(range),
-                usable(range, &supported_versions(api))
+                usable(range, &api.valid_versions())
             ),
             Err(_) => format!("\tUNKNOWN({key}): {}", span(range)),
         };
         lines.insert(*key, line);
     }
     format!("(\n{}\n)", lines.into_values().collect::<Vec<_>>().join(",\n"))
-}
-
-/// The versions that the tools can send. The share requests come from `thalweg-messages`, which has newer ones.
-fn supported_versions(api: ApiKey) -> VersionRange {
-    match api {
-        ApiKey::ShareFetch => ShareFetchRequest::VERSIONS,
-        ApiKey::ShareAcknowledge => ShareAcknowledgeRequest::VERSIONS,
-        ApiKey::DescribeShareGroupOffsets => DescribeShareGroupOffsetsRequest::VERSIONS,
-        // For these APIs, `valid_versions` is the range of the response, which is wider than that of the request.
-        ApiKey::OffsetCommit => OffsetCommitRequest::VERSIONS,
-        ApiKey::OffsetFetch => OffsetFetchRequest::VERSIONS,
-        other => other.valid_versions(),
-    }
 }
 
 fn span(range: &VersionRange) -> String {

@@ -16,7 +16,7 @@ pub fn parse(text: &str) -> Result<Uuid, Failure> {
     if text.len() > 24 {
         return Err(Failure::message(format!(
             "Input string with prefix `{}` is too long to be decoded as a base64 UUID",
-            &text.chars().take(24).collect::<String>()
+            text.chars().take(24).collect::<String>()
         )));
     }
     let decoded = URL_SAFE_NO_PAD.decode(text.trim_end_matches('='));

@@ -3,7 +3,7 @@
 //! Names are in English, as in the default locale of Kafka's scripts. The letters that depend on the first
 //! day of the week (`Y`, `w`, `W`, `F`) are deliberately unsupported, and the error names them.
 
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 
 /// Milliseconds since the epoch.
 pub fn now_ms() -> u128 {
@@ -12,7 +12,7 @@ pub fn now_ms() -> u128 {
 
 /// An instant in this machine's time zone.
 #[derive(Debug, Clone)]
-pub struct LocalTime(Zoned);
+pub struct LocalTime(ZonedDateTime);
 
 /// An invalid or unsupported date pattern.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -29,10 +29,10 @@ pub enum PatternError {
 
 impl LocalTime {
     pub fn now() -> LocalTime {
-        LocalTime(Zoned::now())
+        LocalTime(ZonedDateTime::now())
     }
 
-    pub fn of(time: Zoned) -> LocalTime {
+    pub fn of(time: ZonedDateTime) -> LocalTime {
         LocalTime(time)
     }
 

@@ -210,7 +210,7 @@ fn list(principals: &[Principal]) -> String {
 /// Formats a timestamp in local time. A value outside the calendar's range is shown as a number.
 fn date(ms: i64) -> String {
     match Timestamp::from_millisecond(ms) {
-        Ok(time) => time.to_zoned(TimeZone::system()).strftime("%Y-%m-%dT%H:%M").to_string(),
+        Ok(time) => time.to_zoned_datetime(TimeZone::system()).strftime("%Y-%m-%dT%H:%M").to_string(),
         Err(_) => ms.to_string(),
     }
 }

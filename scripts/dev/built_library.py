@@ -40,6 +40,8 @@ def libraries(packages: Sequence[str]) -> Iterator[Library]:
     # A crate that build scripts use too is compiled twice, and its profile tells which is which.
     artifacts = {(it["package_id"], it["target"]["name"], it["profile"]["debug_assertions"]): it
                  for it in messages if it["reason"] == "compiler-artifact"}
+    # Each crate has a directory of its own.
+    search_path = {f"-Ldependency={Path(file).parent}" for it in artifacts.values() for file in it["filenames"]}
     scripts = {it["package_id"]: it for it in messages if it["reason"] == "build-script-executed"}
     units = cargo(*build, "--unit-graph", "-Zunstable-options", environment=UNSTABLE)[0]["units"]
 
@@ -50,11 +52,12 @@ def libraries(packages: Sequence[str]) -> Iterator[Library]:
         name = package.replace("-", "_")
         unit = next(unit for unit in units if unit["target"]["name"] == name)
         options = {f'--cfg=feature="{feature}"' for feature in unit["features"]}
+        options |= search_path
         for dependency in unit["dependencies"]:
             if units[dependency["index"]]["mode"] != "run-custom-build":
                 files = map(Path, artifact(units[dependency["index"]])["filenames"])
                 file = min(files, key=lambda file: (file.suffix != ".rmeta", file.suffix != ".rlib"))
-                options |= {f"--extern={dependency['extern_crate_name']}={file}", f"-Ldependency={file.parent}"}
+                options.add(f"--extern={dependency['extern_crate_name']}={file}")
         variables = [("CARGO_PKG_NAME", package), ("CARGO_PKG_VERSION", unit["pkg_id"].rpartition("#")[2].rpartition("@")[2]),
                      ("CARGO_MANIFEST_DIR", str(Path(artifact(unit)["manifest_path"]).parent))]
         if script := scripts.get(unit["pkg_id"]):

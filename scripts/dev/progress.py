@@ -8,7 +8,7 @@ from pathlib import Path
 
 def describe(crate: str, command: str) -> str:
     """What a compiler or build script does, with the reason if that can take minutes."""
-    if "build-script-" in command.partition(" ")[0]:
+    if "build_script_" in command.partition(" ")[0]:
         return f"the C code or build script of {crate} (kept for later checks)"
     what = f"the tests of {crate}" if " --test " in command else crate
     is_optimised = ["0", *re.findall(r"opt-level=(\w)", command)][-1] != "0"
@@ -23,7 +23,7 @@ def compiling(group: int) -> set[str]:
             if os.getpgid(int(process.name)) == group:
                 command = (process / "cmdline").read_text(errors="replace").replace("\0", " ")
                 crate = re.search(r"(?:^|\0)CARGO_PKG_NAME=([^\0]+)", (process / "environ").read_text(errors="replace"))
-                if crate and re.match(r"\S*build-script-|\S*(?:rustc|clippy-driver) ", command):
+                if crate and re.match(r"\S*build_script_|\S*(?:rustc|clippy-driver) ", command):
                     found.add(describe(crate[1], command))
     return found
 

@@ -8,7 +8,7 @@ built=(--locked --profile checked --workspace --exclude thalweg-benches)
 # The Debian package of each command that is named differently. `venv` is Python's module.
 declare -A package_of=(
   [aarch64-linux-gnu-gcc]=gcc-aarch64-linux-gnu [busybox]=busybox-static [c++]=g++ [cc]=gcc [go]=golang-go [ip]=iproute2
-  [java]=default-jre-headless [javac]=openjdk-17-jdk-headless [keytool]=default-jre-headless [mkfs.btrfs]=btrfs-progs
+  [java]=default-jre-headless [javac]=default-jdk-headless [keytool]=default-jre-headless [mkfs.btrfs]=btrfs-progs
   [mkfs.xfs]=xfsprogs [mvn]=maven [prlimit]=util-linux [qemu-aarch64-static]=qemu-user-static
   [qemu-system-x86_64]=qemu-system-x86 [taskset]=util-linux [venv]=python3-venv
 )

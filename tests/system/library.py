@@ -122,12 +122,8 @@ def check_packages(repository: Path) -> None:
 def remove_builds_of(repository: Path) -> None:
     """Cargo keeps a clone and the compiled crates of each git dependency, and no later run can use them."""
     clones = Path(os.environ.get("CARGO_HOME") or Path.home() / ".cargo") / "git"
-    programs = [path for name in ("outside", "queue", "event_store", "raft") for path in BUILD.glob(f"debug/deps/{name}-*")]
-    for path in [*clones.glob(f"*/{repository.name}-*"), *BUILD.glob("debug/*/*thalweg*"), *programs]:
-        if path.is_dir():
-            shutil.rmtree(path)
-        else:
-            path.unlink()
+    for path in [*clones.glob(f"*/{repository.name}-*"), *BUILD.glob("debug/*/*thalweg*"), *BUILD.glob("debug/build/outside")]:
+        shutil.rmtree(path)
 
 
 def main() -> None:

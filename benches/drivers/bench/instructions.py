@@ -56,7 +56,7 @@ class Client:
     def metadata(self, connection: wire.Connection, _: Sequence[int]) -> bool:
         return bool(wire.metadata(connection, [TOPIC])[TOPIC] == (0, PARTITIONS))
 
-    def run(self, workload: "Workload", laps: int) -> None:
+    def run(self, workload: Workload, laps: int) -> None:
         """In a lap each connection sends one request, for all partitions or for another one than the other connections."""
         for _ in range(laps):
             partitions = self.random.sample(range(PARTITIONS), workload.connections)
@@ -91,7 +91,8 @@ class Callgrind:
     def __init__(self, server: Server) -> None:
         self.server, self.home = server, server.log.parent
         library = self.home / "slow_clock.so"
-        subprocess.run(["cc", "-O2", "-shared", "-fPIC", "-o", library, Path(__file__).with_name("slow_clock.c")], check=True)
+        source = Path(__file__).with_name("slow_clock.c")
+        subprocess.run(["cc", "-std=gnu23", "-O2", "-shared", "-fPIC", "-o", library, source], check=True)
         server.settings |= {"io.driver": "epoll", "idle.poll.us": 0}
         threads_max = 200 + 12 * server.settings["num.shards"]
         server.start(("env", "RUST_LOG=error", f"LD_PRELOAD={library}", f"GLIBC_TUNABLES={VECTOR_COPIES}", "valgrind",

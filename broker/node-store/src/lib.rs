@@ -17,6 +17,8 @@ mod session;
 mod state;
 mod store;
 
+use thalweg_workspace_hack as _;
+
 pub use error::{MultiFailure, StoreError};
 pub use node::{CreateMode, Created, Op, OpReply, Stat};
 pub use session::{RETRY_BACKOFF, Session};

@@ -27,7 +27,7 @@ impl Throttle {
         self.set_rate(rate, now);
         let paid = |paid_at: u64| Some(paid_at.max(now.0).saturating_add(cost_ns));
         // The closure always returns a value, so the update cannot fail.
-        let _before = self.paid_at.fetch_update(Ordering::Relaxed, Ordering::Relaxed, paid);
+        let _before = self.paid_at.try_update(Ordering::Relaxed, Ordering::Relaxed, paid);
     }
 
     pub(crate) fn is_exceeded(&self, rate: u64, now: Monotonic) -> bool {

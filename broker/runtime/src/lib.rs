@@ -33,6 +33,8 @@ mod tests;
 mod ticket;
 mod turns;
 
+use thalweg_workspace_hack as _;
+
 pub use blocking::{BlockingWorker, run_blocking};
 pub use call::{ShardGroup, by_shard, call_on, long_call_on, on_all_shards, scatter};
 pub use detached::detached_call_on;

@@ -175,7 +175,7 @@ impl<'a> Test<'a> {
     }
 
     fn run(&mut self, out: &mut dyn Write) -> Result<(), Failure> {
-        let begun = jiff::Zoned::now();
+        let begun = jiff::ZonedDateTime::now();
         let started = Instant::now();
         *self.consumer.context().joining() = Joining::new();
         let read = self.consume(out)?;

@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 use std::time::Duration;
 
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 
 use crate::calendar::LocalTime;
 use crate::failure::Failure;
@@ -68,7 +68,7 @@ impl Reporter {
         Ok(())
     }
 
-    fn date(&self, time: &Zoned) -> String {
+    fn date(&self, time: &ZonedDateTime) -> String {
         LocalTime::of(time.clone()).format(&self.date_format).unwrap_or_default()
     }
 
@@ -94,7 +94,7 @@ impl Reporter {
         writeln!(
             out,
             "{}, 0, {}, {}, {}, {}, {joined_ms}, {fetch_ms}, {}, {}",
-            self.date(&Zoned::now()),
+            self.date(&ZonedDateTime::now()),
             fixed(read.megabytes(), 4),
             fixed(1000.0 * part.megabytes() / elapsed_ms, 4),
             read.records,
@@ -111,7 +111,7 @@ impl Reporter {
     /// If writing to the output fails.
     pub fn total(
         &self,
-        begun: &Zoned,
+        begun: &ZonedDateTime,
         elapsed: Duration,
         joined: Duration,
         read: Progress,
@@ -127,7 +127,7 @@ impl Reporter {
             out,
             "{}, {}, {}, {}, {}, {}, {joined_ms}, {fetch_ms}, {}, {}",
             self.date(begun),
-            self.date(&Zoned::now()),
+            self.date(&ZonedDateTime::now()),
             fixed(read.megabytes(), 4),
             per_second(read.megabytes(), elapsed_ms),
             read.records,
@@ -159,7 +159,7 @@ mod tests {
         let read = Progress { records: 200, bytes: 2 << 20 };
         let (second, half) = (Duration::from_secs(1), Duration::from_millis(500));
         let mut out = Vec::new();
-        reporter(false).total(&Zoned::now(), second, half, read, &mut out).unwrap();
+        reporter(false).total(&ZonedDateTime::now(), second, half, read, &mut out).unwrap();
         assert_eq!(out, b"T, T, 2.0000, 2.0000, 200, 200.0000, 500, 500, 4.0000, 400.0000\n");
         let mut out = Vec::new();
         reporter(true)

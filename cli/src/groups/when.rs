@@ -21,7 +21,7 @@ pub fn datetime(text: &str) -> Result<i64, Failure> {
     let split = if zoned { text.rfind(['+', '-', 'Z']).ok_or_else(unparseable)? } else { text.len() };
     let (local, zone) = text.split_at(split);
     let (local, minutes) = local_time(local).zip(zone_minutes(zone)).ok_or_else(unparseable)?;
-    let utc = local.to_zoned(jiff::tz::TimeZone::UTC).ok().ok_or_else(unparseable)?;
+    let utc = local.to_zoned_datetime(jiff::tz::TimeZone::UTC).ok().ok_or_else(unparseable)?;
     Ok(utc.timestamp().as_millisecond() - minutes * 60_000)
 }
 

@@ -12,7 +12,6 @@ mod declaration;
 
 #[path = "generated/api/mod.rs"]
 mod api;
-pub mod error_code;
 mod json;
 mod message;
 pub mod metadata;
@@ -23,6 +22,8 @@ mod structure;
 #[cfg(test)]
 mod tests;
 mod value;
+
+use thalweg_workspace_hack as _;
 
 pub use api::*;
 pub use kafka_protocol::protocol::StrBytes;

@@ -36,7 +36,10 @@ impl<In: Transport> Connector<In> for TlsConnector {
                 details.config.input_buffer_size(),
                 details.config.output_buffer_size(),
             ),
-            stream: StreamOwned::new(session, TransportAdapter::new(tcp.boxed())),
+            stream: StreamOwned::new(
+                session,
+                TransportAdapter::new(tcp.boxed(), Arc::clone(&details.current_time)),
+            ),
         })))
     }
 }
@@ -59,7 +62,8 @@ impl Transport for TlsTransport {
 
     fn transmit_output(&mut self, amount: usize, timeout: NextTimeout) -> Result<(), Error> {
         self.stream.sock.set_timeout(timeout);
-        self.stream.write_all(&self.buffers.output()[..amount]).map_err(explained)
+        self.stream.write_all(&self.buffers.output()[..amount]).map_err(explained)?;
+        self.stream.flush().map_err(explained)
     }
 
     fn await_input(&mut self, timeout: NextTimeout) -> Result<bool, Error> {

@@ -13,7 +13,6 @@ pub mod client;
 pub mod digest_md5;
 mod hash;
 mod https;
-mod interruption;
 pub mod jaas;
 pub mod java_options;
 pub mod keystore;
@@ -29,6 +28,8 @@ pub mod token_signature;
 pub mod trust;
 
 use std::fmt;
+
+use thalweg_workspace_hack as _;
 
 pub use cipher_suites::CipherSuites;
 pub use protocol::{Mechanism, Protocol};

@@ -7,7 +7,6 @@ use ureq::unversioned::transport::{Connector, TcpConnector};
 use ureq::{Agent, Body, http};
 
 use crate::https::TlsConnector;
-use crate::interruption::RetryingConnector;
 use crate::java_options::{JavaOptions, VARIABLE};
 use crate::proxy::Proxies;
 use crate::trust::TrustStore;
@@ -122,7 +121,7 @@ impl Web {
             .proxy(None)
             .timeout_connect(Some(timeouts.connect))
             .timeout_global(Some(timeouts.connect + timeouts.answer));
-        let tcp = ().chain(TcpConnector::default()).chain(RetryingConnector);
+        let tcp = ().chain(TcpConnector::default());
         let connector = tcp.chain(proxies.clone()).chain(TlsConnector(trusted.clone()));
         Web { agent: Agent::with_parts(config.build(), connector, proxies.clone()), proxies }
     }

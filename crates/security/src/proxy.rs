@@ -1,8 +1,8 @@
 //! The HTTP proxy that Java's system properties name, for requests to an identity provider. As in a JVM, the variables
 //! `http_proxy` and `https_proxy` have no effect.
 //!
-//! `ureq`'s own proxy support tunnels every request, which most proxies allow only for HTTPS, and cannot choose by scheme
-//! after a redirect. So [`Proxies`] resolves a proxied URL to the proxy's address, and then speaks to the proxy (RFC 9112).
+//! `ureq`'s own proxy support cannot choose by scheme after a redirect. So [`Proxies`] resolves a proxied URL to the
+//! proxy's address, and then speaks to the proxy (RFC 9112).
 
 use std::io;
 

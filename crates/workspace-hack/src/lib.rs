@@ -1,1 +1,1 @@
-//! Empty: this crate is its `Cargo.toml`.
+//! Empty: this crate is its `Cargo.toml`. Where Cargo calls it unused, import it `as _`.

@@ -154,7 +154,7 @@ fn a_wrong_base_offset_fails_only_its_own_batch() {
         image.get_mut(&segment(0)).unwrap()[at..at + 8].copy_from_slice(&i64::to_be_bytes(claimed));
         let replica = start_on(&image, options());
         for offset in 0..40 {
-            let expected = Some(batch(offset)).filter(|_| offset != lost);
+            let expected = (offset != lost).then_some(batch(offset));
             assert_eq!(read(&replica, offset).ok(), expected, "at {offset}, where {lost} claims {claimed}");
         }
         assert_eq!(

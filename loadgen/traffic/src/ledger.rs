@@ -216,7 +216,7 @@ fn take_entry(kind: u8, body: &[u8], ledger: &mut Ledger) -> Option<()> {
         KIND_TRANSACTION if body.len() % ACK_BYTES == TRANSACTION_HEAD_BYTES => {
             let (head, acks) = body.split_at(TRANSACTION_HEAD_BYTES);
             let (run, producer, number) = (be_u32(&head[0..4]), be_u32(&head[4..8]), be_u64(&head[8..16]));
-            let batches = acks.chunks_exact(ACK_BYTES).map(acked).collect();
+            let batches = acks.as_chunks::<ACK_BYTES>().0.iter().map(|ack| acked(ack)).collect();
             ledger.last.insert((run, producer), ledger.transactions.len());
             ledger.transactions.push((run, TransactionEntry { producer, number, committed: None, batches }));
         }

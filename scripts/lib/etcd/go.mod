@@ -1,6 +1,6 @@
 module thalweg/etcd
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/spf13/cobra v1.10.2

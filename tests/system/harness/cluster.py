@@ -3,17 +3,14 @@
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Generic, TypeVar
 
 from system.harness.broker import HarnessError
 from system.harness.expectation import DEADLINE_S
 from system.harness.node import Broker, Node
 from system.harness.view import View, look
 
-B = TypeVar("B", bound=Broker)
 
-
-class Cluster(Generic[B]):
+class Cluster[B: Broker]:
     """`others` are the processes of the control plane."""
 
     def __init__(self, home: Path, brokers: list[B], others: Sequence[Node]) -> None:

@@ -3,16 +3,14 @@
 import os
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
 from system.harness.broker import HarnessError
 
-T = TypeVar("T")
 # Ends a wait for something that never happens.
 DEADLINE_S = int(os.environ.get("THALWEG_DEADLINE_S", 60))
 
 
-def await_true(what: str, probe: Callable[[], T | None], state: Callable[[], object] = str) -> T:
+def await_true[T](what: str, probe: Callable[[], T | None], state: Callable[[], object] = str) -> T:
     """Returns the first true result of `probe`. After the deadline, the error has what `state` returns."""
     deadline = time.monotonic() + DEADLINE_S
     while not (found := probe()):

@@ -44,7 +44,7 @@ class Field:
     tag: int | None
     is_nullable: bool
     default: Any
-    fields: list["Field"] = field(default_factory=list)
+    fields: list[Field] = field(default_factory=list)
 
 
 @dataclass

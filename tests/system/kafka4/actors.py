@@ -77,7 +77,7 @@ class Member:
     def partitions(self) -> list[int]:
         return [partition for topic in self.assigned for partition in topic["Partitions"]]
 
-    def join(self, *topics: str, **fields: Any) -> "Member":
+    def join(self, *topics: str, **fields: Any) -> Member:
         first = {"MemberEpoch": 0, "RebalanceTimeoutMs": LONG_MS, "SubscribedTopicNames": list(topics), "TopicPartitions": []}
         self.beat(**first | fields)
         return self
@@ -121,7 +121,7 @@ def settle(*members: Member) -> None:
 class ShareMember(Member):
     api = "ShareGroupHeartbeat"
 
-    def join(self, *topics: str, **fields: Any) -> "ShareMember":
+    def join(self, *topics: str, **fields: Any) -> ShareMember:
         self.beat(**{"MemberEpoch": 0, "SubscribedTopicNames": list(topics)} | fields)
         return self
 
@@ -164,7 +164,7 @@ class Classic:
                         "GroupInstanceId": self.instance}
         return self.s.ask(api, version, self.channel, **own | fields)
 
-    def sync(self, shares: dict["Classic", list[int]] | None = None, user_data: bytes | None = None, **fields: Any) -> Message:
+    def sync(self, shares: dict[Classic, list[int]] | None = None, user_data: bytes | None = None, **fields: Any) -> Message:
         assignments = [{"MemberId": member.id, "Assignment": struct.pack(">h", 3) + encode("ConsumerProtocolAssignment", 3, {
             "AssignedPartitions": [{"Topic": self.topics[0], "Partitions": partitions}], "UserData": user_data})}
             for member, partitions in (shares or {}).items()]

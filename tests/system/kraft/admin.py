@@ -59,7 +59,7 @@ def error(response: Message) -> int:
 
 
 class Client(Channel):
-    def plain(self, user: str, password: str | None = None) -> "Client":
+    def plain(self, user: str, password: str | None = None) -> Client:
         self.call("SaslHandshake", 1, Mechanism="PLAIN")
         same(error(self.call("SaslAuthenticate", 2, AuthBytes=f"\0{user}\0{password or user}".encode())), 0)
         return self

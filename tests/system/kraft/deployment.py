@@ -67,7 +67,7 @@ class KraftBroker(Broker):
 class RoutedCluster(Cluster[KraftBroker]):
     """A cluster that takes the requests of Kafka 4."""
 
-    def router(self) -> "closing[Router]":
+    def router(self) -> closing[Router]:
         return closing(Router([broker.address for broker in self.present()]))
 
 

@@ -114,7 +114,7 @@ class Field:
     """A word of a layout; a list has the fields of its elements."""
 
     word: str
-    fields: list["Field"]
+    fields: list[Field]
     count_max: int = ELEMENTS_MAX
 
 

@@ -9,7 +9,6 @@ import shlex
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar
 
 from system.harness import wire
 from system.harness.batches import read_batches
@@ -29,8 +28,6 @@ GROUP = "readers"
 TOPICS = {"ledger": "retention.ms=-1", "accounts": "cleanup.policy=compact", "orders": "", CANARY: f"retention.ms={DAY_MS}"}
 # Without this default, `orders` would lose its records.
 DEFAULT_RETENTION = f"log.retention.ms={3 * AGE_MS}"
-
-AnyNode = TypeVar("AnyNode", bound=Node)
 
 
 def recipe(heading: str) -> list[str]:
@@ -97,7 +94,7 @@ class Machine:
         settings: dict[str, object] = {key: value for key, _, value in (line.partition("=") for line in lines if line)}
         return write_properties(self.home / to, {key: value for key, value in (settings | changes).items() if value is not None})
 
-    def keep(self, node: AnyNode) -> AnyNode:
+    def keep[N: Node](self, node: N) -> N:
         self.nodes.append(node)
         return node
 

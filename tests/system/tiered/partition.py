@@ -52,7 +52,7 @@ class Partition:
     def __str__(self) -> str:
         return f"{self.topic}-{self.index}"
 
-    def router(self) -> "closing[Router]":
+    def router(self) -> closing[Router]:
         return closing(Router(self.addresses))
 
     def value(self, number: int, size: int = RECORD_BYTES) -> bytes:

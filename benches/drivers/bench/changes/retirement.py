@@ -27,7 +27,7 @@ class Usage:
     database_bytes: float
 
     @classmethod
-    def of(cls, member: Member) -> "Usage":
+    def of(cls, member: Member) -> Usage:
         page = member.get("/metrics")
         key = base64.b64encode(f"{PREFIX}/brokers/topics//{TOPIC}".encode()).decode()
         node = member.get("/v3/kv/range", {"key": key, "keys_only": True})
@@ -42,7 +42,7 @@ class Usage:
         return cls(cpu_seconds(member.process.pid), metric("range_total"), metric("put_total"),
                    int(json.loads(node)["kvs"][0]["version"]), metric("db_total_size_in_use_in_bytes"))
 
-    def since(self, before: "Usage") -> "Usage":
+    def since(self, before: Usage) -> Usage:
         return Usage(*(now - then for now, then in zip(astuple(self), astuple(before), strict=True)))
 
 

@@ -27,7 +27,7 @@ def lacks() -> str:
 @dataclass(frozen=True)
 class Member:
     group: str
-    process: "subprocess.Popen[bytes]"
+    process: subprocess.Popen[bytes]
     log: Path
 
     def is_at_end(self, partitions: int) -> bool:

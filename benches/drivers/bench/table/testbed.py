@@ -44,7 +44,7 @@ class Deployment(enum.Enum):
 class Subject:
     """A column that is ready to be measured."""
 
-    bed: "Testbed"
+    bed: Testbed
     column: str
     server: Server
     layouts: tuple[Layout, ...]
@@ -55,7 +55,7 @@ class Subject:
     rate: float = 0
     round: int = 0
 
-    def on_topic(self, topic: str) -> "Subject":
+    def on_topic(self, topic: str) -> Subject:
         return replace(self, topics=[topic])
 
     @contextlib.contextmanager

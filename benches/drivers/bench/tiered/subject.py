@@ -74,7 +74,8 @@ class Subject:
 def slow_files(home: Path, root: Path, delay_ms: float) -> list[str]:
     """The start of a command whose requests to the directory store `root` are delayed."""
     library = home / "slow_files.so"
-    subprocess.run(["cc", "-O2", "-shared", "-fPIC", "-o", library, Path(__file__).with_name("slow_files.c")], check=True)
+    source = Path(__file__).with_name("slow_files.c")
+    subprocess.run(["cc", "-std=gnu23", "-O2", "-shared", "-fPIC", "-o", library, source], check=True)
     return ["env", f"LD_PRELOAD={library}", f"SLOW_ROOT={root}/", f"SLOW_US={delay_ms * 1000:.0f}", f"SLOW_COUNT={home}/delayed"]
 
 

@@ -45,7 +45,7 @@ fn obstacle_in_config(request: &Request<'_>, config: &BrokerConfig) -> Option<St
     if is_member || mode != AUTO_MODE && !thalweg_standalone::SELECTOR.modes.contains(&mode) {
         return Some("it is configured as a cluster member. Set cluster.mode=standalone.".to_owned());
     }
-    let source = Some(request.source).filter(|_| request.is_whole)?;
+    let source = request.is_whole.then_some(request.source)?;
     if let Some((stored, configured)) = source.identity.node_id.zip(config.broker_id)
         && stored != configured
     {

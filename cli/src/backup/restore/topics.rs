@@ -60,7 +60,7 @@ pub(super) fn restore(
         Failure::message(format!("{why}. Delete that topic first, or restore to another broker."))
     })?;
     let mut lineage = Version::read(&target.dirs)?.lineage;
-    let own = Some(&source.version).filter(|_| broker.is_origin && !are_deleted);
+    let own = (broker.is_origin && !are_deleted).then_some(&source.version);
     let restore_id = new_restore_id();
     topics.iter().for_each(|name| lineage.note_topic_restore(&restore_id, name, own));
     let old_ids: HashSet<Uuid> =

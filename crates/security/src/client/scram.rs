@@ -183,7 +183,7 @@ mod tests {
             let salted = salted_password(mechanism, b"pass", b"salt", iterations);
             let kept = Credential::new(mechanism, b"salt".to_vec(), &salted, 4096);
             let (mut client, first) = Exchange::begin(&user("a=b,c", "pass", mechanism)).unwrap();
-            let find = |name: &str| Some(kept.clone()).filter(|_| name == "a=b,c");
+            let find = |name: &str| (name == "a=b,c").then_some(kept.clone());
             let (server, asked) = crate::scram::Exchange::begin(mechanism, &first, find).unwrap();
             let last = client.respond(&asked).unwrap().unwrap();
             let (name, proof) = server.end(&last).unwrap();

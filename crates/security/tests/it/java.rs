@@ -164,7 +164,7 @@ fn stores(jvm: &mut Jvm, dir: &Path) {
     let chain = [draft("broker").by(&root), root];
     let mut unread = BTreeMap::new();
     for name in jvm.ask(dir, "stores", &chain, &trusted).split(' ') {
-        let password = Some("store-secret").filter(|_| !name.starts_with("open"));
+        let password = (!name.starts_with("open")).then_some("store-secret");
         let store = file(dir, name, password, Some("key-secret"));
         let expected = Ok(vec![trusted[0].der.clone(), chain[0].der.clone()]);
         let without_password = name.ends_with("ks").then(|| trusted_by(&file(dir, name, None, None)));

@@ -51,7 +51,7 @@ mod tests {
             let mut gates = StartGate::for_shards(3);
             let last = gates.pop().unwrap();
             let others: Vec<_> = gates.into_iter().map(|gate| std::thread::spawn(|| gate.pass())).collect();
-            assert!(Some(last).filter(|_| !has_failure).is_none_or(StartGate::pass));
+            assert!((!has_failure).then_some(last).is_none_or(StartGate::pass));
             assert!(others.into_iter().all(|other| other.join().unwrap() != has_failure));
         }
     }

@@ -181,7 +181,7 @@ pub fn encode_front(table: &mut [u8], journal: Uuid, follows: CommitLink, entrie
     let CommitLink { id, previous_crc, durable_sequence } = follows;
     let payload_bytes = entries.iter().map(|entry| entry.bytes.len()).sum();
     let used = used_bytes(entries.len(), payload_bytes);
-    for (entry, slot) in entries.iter().zip(table[HEADER_BYTES..].chunks_exact_mut(ENTRY_BYTES)) {
+    for (entry, slot) in entries.iter().zip(table[HEADER_BYTES..].as_chunks_mut().0) {
         encode_entry(slot, entry);
     }
     let count = u32::try_from(entries.len()).unwrap_or(u32::MAX);
@@ -269,7 +269,7 @@ pub fn rebuild_header(
     None
 }
 
-fn encode_entry(slot: &mut [u8], entry: &Entry) {
+fn encode_entry(slot: &mut [u8; ENTRY_BYTES], entry: &Entry) {
     let (base_offset, last_offset_delta, leader_epoch, crc) = match BatchHeader::decode(&entry.bytes) {
         _ if Amendment::is_in(&entry.bytes) => (Amendment::BASE_OFFSET, 0, 0, crc32c(&entry.bytes)),
         Ok(batch) => (
@@ -351,7 +351,7 @@ pub fn decode_table(header: &CommitHeader, bytes: &[u8]) -> Result<Vec<EntryHead
         return damaged(format!("commit {id}: checksum {crc:#010x}, expected {expected:#010x}"));
     }
     let entries: Vec<EntryHeader> =
-        table[HEADER_BYTES..].chunks_exact(ENTRY_BYTES).map(decode_entry).collect();
+        table[HEADER_BYTES..].as_chunks::<ENTRY_BYTES>().0.iter().map(|slot| decode_entry(slot)).collect();
     let payload: u64 = entries.iter().map(|entry| u64::from(entry.payload_bytes)).sum();
     if header.table_end() as u64 + payload != header.used_bytes {
         return damaged(format!("commit {id}: the entry sizes do not add up to the commit length"));

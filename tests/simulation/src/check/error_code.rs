@@ -9,7 +9,7 @@ use bytes::{Buf, Bytes};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages as kafka;
 use kafka_protocol::protocol::{Decodable, HeaderVersion};
-use thalweg_messages::{self as generated, error_code};
+use thalweg_messages as generated;
 use thalweg_protocol::control::{self, Message};
 
 /// Error codes by Kafka's names, each with the request versions that can return it.
@@ -65,11 +65,7 @@ fn parse_code(word: &str) -> (&str, RangeInclusive<i16>) {
 }
 
 fn name(code: i16) -> String {
-    let known = match code {
-        error_code::GROUP_DELETION_FAILED => "GroupDeletionFailed".to_owned(),
-        error_code::CONTROLLER_ID_NOT_REGISTERED => "ControllerIdNotRegistered".to_owned(),
-        _ => format!("{:?}", ResponseError::try_from_code(code).expect("an error")),
-    };
+    let known = format!("{:?}", ResponseError::try_from_code(code).expect("an error"));
     let mut name = String::new();
     for letter in known.chars() {
         name.extend((letter.is_uppercase() && !name.is_empty()).then_some('_'));

@@ -153,7 +153,7 @@ fn each_block_is_verified_and_damage_affects_no_other() {
                 let start = number * block + 10;
                 let read = block_on(objects.read(&segment, &manifest, start..start + 20)).ok();
                 let right = original.slice(start as usize..start as usize + 20);
-                assert_eq!(read, Some(right).filter(|_| number != damaged), "{mode} {damaged} {number}");
+                assert_eq!(read, (number != damaged).then_some(right), "{mode} {damaged} {number}");
             }
         }
     }

@@ -91,7 +91,7 @@ impl Drop for Pool {
         let (emptied, wait) = mpsc::channel();
         let mut state = lock(&self.shared);
         state.is_closed = true;
-        state.emptied = Some(emptied).filter(|_| state.threads > 0);
+        state.emptied = (state.threads > 0).then_some(emptied);
         state.idle.iter().for_each(Thread::unpark);
         drop(state);
         if wait.recv_timeout(POOL_JOIN_TIMEOUT) == Err(RecvTimeoutError::Disconnected) {

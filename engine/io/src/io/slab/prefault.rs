@@ -20,7 +20,7 @@ const REQUESTED: usize = 1;
 /// A flag in a slot's address: the prefault thread is touching this slab, so it must not be taken.
 const IN_PROGRESS: usize = 2;
 
-const _: () = assert!(SLAB_BYTES > REQUESTED | IN_PROGRESS);
+const _: () = assert!(SLAB_BYTES & (REQUESTED | IN_PROGRESS) == 0);
 
 /// Whether a thread with the lowest priority can be started, and can delay no shard.
 pub(in crate::io) fn can_prefault() -> bool {

@@ -129,13 +129,13 @@ impl<'l> ExactSnapshots<'l> {
     async fn listed(&self) -> BTreeMap<Offset, u32> {
         let log = self.log;
         let bytes = read_file(&log.io, &log.directory().join(LIST_NAME)).await.ok().flatten();
-        let entry = |entry: &[u8]| {
+        let entry = |entry: &[u8; ENTRY_BYTES]| {
             Some((
                 Offset::new(i64::from_le_bytes(*entry.first_chunk()?)),
                 u32::from_le_bytes(*entry.last_chunk()?),
             ))
         };
-        bytes.unwrap_or_default().chunks_exact(ENTRY_BYTES).filter_map(entry).collect()
+        bytes.unwrap_or_default().as_chunks().0.iter().filter_map(entry).collect()
     }
 }
 

@@ -56,7 +56,7 @@ impl Coordinator {
                 (error::NONE, result) => Ok(result),
                 (code, _) => Err(refused(format!("{} of group {}", api.name, self.group), code, "")),
             };
-        self.address = Some(address).filter(|_| !outcome.as_ref().is_err_and(is_transient));
+        self.address = (!outcome.as_ref().is_err_and(is_transient)).then_some(address);
         outcome
     }
 
