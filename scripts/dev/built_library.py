@@ -41,7 +41,7 @@ def libraries(packages: Sequence[str]) -> Iterator[Library]:
     artifacts = {(it["package_id"], it["target"]["name"], it["profile"]["debug_assertions"]): it
                  for it in messages if it["reason"] == "compiler-artifact"}
     # Each crate has a directory of its own.
-    search_path = {f"-Ldependency={Path(file).parent}" for it in artifacts.values() for file in it["filenames"]}
+    search_path = {f"-Ldependency={Path(file).parent}" for it in messages for file in it.get("filenames", ())}
     scripts = {it["package_id"]: it for it in messages if it["reason"] == "build-script-executed"}
     units = cargo(*build, "--unit-graph", "-Zunstable-options", environment=UNSTABLE)[0]["units"]
 

@@ -139,6 +139,8 @@ mod tests {
     fn lz4_frames_of_format_0_are_read_despite_their_wrong_header_checksum() {
         let mut lz4 = lz4_flex::frame::FrameEncoder::new(Vec::new());
         std::io::Write::write_all(&mut lz4, &message(5, 0, b"a")).unwrap();
+        // A header that is written before the end has no content size.
+        std::io::Write::flush(&mut lz4).unwrap();
         let mut frame = lz4.finish().unwrap();
         frame[6] = (XxHash32::oneshot(0, &frame[..6]) >> 8) as u8;
         let bytes =

@@ -136,8 +136,8 @@ impl Checkpoint {
     fn write(&mut self, ring: &mut Ring) -> Step {
         self.sequence += 1;
         let appended = self.quarters.left.front().map_or(0, |left| left.appended);
-        for (slot, field) in self.page.chunks_exact_mut(8).zip([MAGIC, self.sequence, appended]) {
-            slot.copy_from_slice(&field.to_le_bytes());
+        for (slot, field) in self.page.as_chunks_mut().0.iter_mut().zip([MAGIC, self.sequence, appended]) {
+            *slot = field.to_le_bytes();
         }
         let crc = crc32c::crc32c(&self.page[..24]);
         self.page[24..28].copy_from_slice(&crc.to_le_bytes());

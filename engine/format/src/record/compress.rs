@@ -57,6 +57,8 @@ pub fn compress_at<'a>(
                     .block_mode(lz4_flex::frame::BlockMode::Independent);
                 let mut encoder = lz4_flex::frame::FrameEncoder::with_frame_info(frame, Vec::new());
                 write_slices(io, &mut encoder, |it| it.get_mut(), body, &mut out).await.map_err(failed)?;
+                // Without this, the header of a single block would state its size, which Kafka's does not.
+                encoder.flush().map_err(failed)?;
                 encoder
                     .finish()
                     .map_err(|error| format!("failed to compress the records with {codec:?}: {error}"))?
@@ -153,6 +155,17 @@ mod tests {
 
     use super::super::decompress::decompress;
     use super::*;
+
+    #[test]
+    fn an_lz4_frame_has_the_header_that_kafka_writes() {
+        let runner = SimRunner::new(&SimWorld::new(SimOptions::new(1)), 1);
+        for bytes in [0, 100, 200_000] {
+            let io = runner.io(0).clone();
+            let packing = async move { compress(&io, Codec::Lz4, &vec![7; bytes]).await };
+            let frame = runner.run(0, Duration::from_secs(60), packing).unwrap().unwrap();
+            assert_eq!(frame[..7], [0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82], "{bytes} bytes");
+        }
+    }
 
     #[test]
     fn every_codec_round_trips() {

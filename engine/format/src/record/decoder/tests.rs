@@ -89,7 +89,7 @@ fn lz4_with_linked_blocks_is_refused() {
 fn an_lz4_block_that_ends_with_a_match_is_refused() {
     // Four literals, a match of 15 bytes, and then one literal instead of five.
     let block = [0x4b, b'a', b'b', b'c', b'd', 4, 0, 0x10, b'z'];
-    let frame = [&lz4(FrameInfo::new(), b"x")[..7], &[9, 0, 0, 0], &block, &[0; 4]].concat();
+    let frame = [&[0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82][..], &[9, 0, 0, 0], &block, &[0; 4]].concat();
     assert!(decode(Codec::Lz4, &frame).unwrap_err().to_string().contains("too near its end"));
 }
 
