@@ -8,7 +8,7 @@ use std::time::Duration;
 use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::VersionRange;
 
-use crate::client::{Connection, Node};
+use crate::client::{Connection, Node, usable_versions};
 use crate::failure::Failure;
 use crate::options::{HELP, Parsed, Spec, VERSION, text};
 use crate::session;
@@ -67,7 +67,7 @@ fn listed(theirs: &BTreeMap<i16, VersionRange>) -> String {
             Ok(api) => format!(
                 "\t{api:?}({key}): {} [usable: {}]",
                 span(range),
-                usable(range, &api.valid_versions())
+                usable(range, &usable_versions(*key, api.valid_versions()))
             ),
             Err(_) => format!("\tUNKNOWN({key}): {}", span(range)),
         };

@@ -7,7 +7,9 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, RequestHeader, ResponseHeader};
+use kafka_protocol::messages::{
+    ApiKey, ApiVersionsRequest, ApiVersionsResponse, RequestHeader, ResponseHeader,
+};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes, VersionRange};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use thalweg_security::client::Stream;
@@ -98,15 +100,7 @@ impl Connection {
     /// # Errors
     /// If there is no common version.
     pub fn version_of<R: Request>(&self) -> Result<i16, ClientError> {
-        self.version_within::<R>(i16::MAX)
-    }
-
-    /// Like [`version_of`](Self::version_of), but at most `ceiling`.
-    ///
-    /// # Errors
-    /// If there is no common version.
-    pub fn version_within<R: Request>(&self, ceiling: i16) -> Result<i16, ClientError> {
-        let ours = VersionRange { min: R::VERSIONS.min, max: R::VERSIONS.max.min(ceiling) };
+        let ours = usable_versions(R::KEY, R::VERSIONS);
         let shared = self.versions.get(&R::KEY).map(|theirs| theirs.intersect(&ours));
         match shared {
             Some(shared) if !shared.is_empty() => Ok(shared.max),
@@ -243,6 +237,17 @@ impl Connection {
     fn malformed(&self, error: &dyn std::fmt::Display) -> ClientError {
         ClientError::Malformed { address: self.address.clone(), why: error.to_string() }
     }
+}
+
+/// Of the versions of an API that have a codec, those in which the tools can fill in a request.
+pub fn usable_versions(api_key: i16, encodable: VersionRange) -> VersionRange {
+    // Later versions identify a topic by its id, and have no field for its name.
+    let newest = match ApiKey::try_from(api_key) {
+        Ok(ApiKey::OffsetCommit | ApiKey::OffsetFetch) => 9,
+        Ok(ApiKey::TxnOffsetCommit) => 5,
+        _ => i16::MAX,
+    };
+    VersionRange { min: encodable.min, max: encodable.max.min(newest) }
 }
 
 fn set_timeouts(socket: &TcpStream, timeout: Option<Duration>) -> io::Result<()> {

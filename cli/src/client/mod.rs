@@ -14,6 +14,6 @@ pub mod unused;
 
 pub use address::{Address, parse_bootstrap, resolvable_bootstrap};
 pub use cluster::{Client, Node, Target};
-pub use connection::{Connection, connect};
+pub use connection::{Connection, connect, usable_versions};
 pub use error::{ClientError, KafkaError, exception};
 pub use settings::{Settings, SettingsError};
