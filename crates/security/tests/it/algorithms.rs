@@ -92,13 +92,13 @@ pub fn algorithms(s: &mut Shapes) {
         let anchor = ca("ca").key(&key).signed(&s.root.draft);
         let signed = |hash| Draft { hash, ..draft("alice") }.by(&anchor);
         for hash in kind.accepted.split_whitespace() {
-            let mut leaf = signed(hash);
-            s.add(&format!("signed by {name} with {hash}"), &[&leaf], &[&anchor]).is_path_only = is_dsa;
+            let (mut leaf, is_path_only) = (signed(hash), is_dsa || hash == "sha224");
+            s.add(&format!("signed by {name} with {hash}"), &[&leaf], &[&anchor]).is_path_only = is_path_only;
             // Change the subject but keep the signature, which makes the certificate invalid.
             let at = leaf.der.windows(5).position(|five| five == b"alice").unwrap();
             leaf.der[at..at + 5].copy_from_slice(b"admin");
             let altered = s.add(&format!("altered after {name} with {hash}"), &[&leaf], &[&anchor]);
-            altered.refused(NOT_SIGNED).is_path_only = is_dsa;
+            altered.refused(NOT_SIGNED).is_path_only = is_path_only;
         }
         for (hashes, why) in kind.refused {
             for hash in hashes.split_whitespace() {

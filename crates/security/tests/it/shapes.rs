@@ -18,7 +18,7 @@ pub struct Shape {
     /// Whether Java accepts the chain although Thalweg does not support its algorithm.
     pub is_unsupported: bool,
     /// Whether Java's trust manager is called without a handshake, because some systems disable DSA in
-    /// `jdk.tls.disabledAlgorithms`.
+    /// `jdk.tls.disabledAlgorithms`, and Java 25 refuses SHA-224 in a handshake of TLS 1.3.
     pub is_path_only: bool,
 }
 
