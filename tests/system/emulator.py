@@ -9,6 +9,7 @@ import platform
 import shlex
 import shutil
 import subprocess
+import sys
 import tempfile
 import zlib
 from collections.abc import Sequence
@@ -102,7 +103,7 @@ class Machine:
                        "PYTHONPATH": str(ROOT / "tests"), "THALWEG_DEADLINE_S": "180"}
         for variable, name in (("THALWEG_SERVER", "thalweg-server"), ("THALWEG_LOADGEN", "thalweg-loadgen")):
             environment[variable] = str(Path(program(name)).resolve())
-        code, said = self.run(["python3", script, *arguments], environment, limit_s)
+        code, said = self.run([sys.executable, script, *arguments], environment, limit_s)
         print(said, end="")
         if code:
             raise HarnessError("failed in the virtual machine, see above")
