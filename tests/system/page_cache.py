@@ -89,12 +89,19 @@ class Topic:
             os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
     def stalled_fetch(self) -> wire.Connection:
-        """A response that does not fit the socket, and of which the client has read nothing."""
-        before, connection = self.metrics()[SENDFILE], wire.Connection(self.server.bootstrap, timeout_s=60)
-        connection.send(wire.FETCH, 4, wire.fetch_body(self.name, 0, bytes_max=7 << 20))
-        connection.socket.recv(1, socket.MSG_PEEK)
-        eventually(lambda: self.metrics()[SENDFILE] > before, "a large response was not sent with sendfile")
-        return connection
+        """A response with sendfile that does not fit the socket, and of which the client has read nothing."""
+        # Records are copied while they are not flushed yet, or if the kernel has evicted their pages.
+        for _ in range(20):
+            before, connection = self.metrics()[SENDFILE], wire.Connection(self.server.bootstrap, timeout_s=60)
+            connection.send(wire.FETCH, 4, wire.fetch_body(self.name, 0, bytes_max=7 << 20))
+            connection.socket.recv(1, socket.MSG_PEEK)
+            for _ in range(60):
+                if self.metrics()[SENDFILE] > before:
+                    return connection
+                time.sleep(0.05)
+            with connection:
+                expect(is_intact(wire.fetched(connection.receive()[1])[2]), "a copied response has other records")
+        raise HarnessError("a large response was not sent with sendfile")
 
 
 def finish_fetch(connection: wire.Connection) -> None:
