@@ -47,6 +47,14 @@ need_rust() {
 
 need_zookeeper() { need java mvn venv && tests/system/install-clients kafka 3.2.0; }
 
+# Kafka 3.2.0 cannot log in with SASL on Java 24 or later (KAFKA-17078). The rest of the step uses Debian's Java 17.
+use_java_17() {
+  local jdk
+  jdk=/usr/lib/jvm/java-17-openjdk-$(dpkg --print-architecture)
+  package_of[$jdk/bin/javac]=openjdk-17-jdk-headless
+  need "$jdk/bin/javac" && export JAVA_HOME=$jdk PATH=$jdk/bin:$PATH
+}
+
 need_emulator() {
   is_x86 || cannot_run "the virtual machine needs x86-64, and this is $(uname -m)"
   need qemu-system-x86_64 busybox

@@ -131,6 +131,7 @@ class Guest:
 
     def connection(self, version: ssl.TLSVersion = ssl.TLSVersion.TLSv1_3, behind: bytes = b"", cut: int = 0) -> Connection:
         context = ssl.create_default_context(cafile=str(self.keys / "ca.pem"))
+        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         context.minimum_version = context.maximum_version = version
         return Connection(self.address(), context, behind, cut)
 
