@@ -1,7 +1,6 @@
 //! Reads bytes of segments for all logs of a shard. [`ColdRead`](super::read::cold_read::ColdRead) decides which.
 //!
-//! The page cache is the only cache below the tail, and each read gets a buffer of its own. It owns what the reads
-//! of a shard share:
+//! The page cache is the only cache below the tail. Each shard has one [`ColdReader`], which owns what its reads share:
 //! - `trusted`: the spans, which are the only record of what has been validated;
 //! - `claim`: the bytes that are being validated, so that readers of the same records wait for one read and one checksum pass;
 //! - `copies`: the next few fetches' bytes for readers with small fetches;

@@ -1,20 +1,25 @@
 //! A read below the tail, from the request to the bytes of the response.
 //!
 //! The page cache is the only cache there. **Spans** are the only record of validation: they are runs of cached batches that this
-//! broker has written or validated (`cold::trusted`). A Fetch takes one of two ways:
+//! broker has written or validated (`cold::trusted`). A [`ColdRead`] keeps no state: the shard's `ColdReader` owns the spans, and the
+//! log's `Reader` the places where reads have ended.
+//!
+//! The server calls `Log::fetch` if the connection allows sendfile, and otherwise `Log::read_isolated`. A Fetch takes one of two ways:
 //!
 //! - [`ColdRead::file_range`], without TLS. It validates the requested batches that no span covers, which adds spans. It returns
 //!   those spans as a [`FileRange`] for sendfile.
 //! - [`ColdRead::read`], with TLS, below [`SEND_FILE_BYTES_MIN`], and whenever there is no range. It finds the first batch, fills buffers
 //!   of its own (a [`SegmentWindow`]), validates what no span covers, adds spans, and returns the buffers. The shard itself copies cached
 //!   bytes that spans cover, and a worker thread reads all others. The broker's own scans go this way too, but check every CRC and add no spans.
+//!   Small fetches share one copy of validated bytes instead (`cold::copies`).
 //!
 //! After a range, and after a Fetch that continues where an earlier read has ended, a task [reads ahead](ColdRead::read_ahead). It validates
 //! the next batches and drops its buffers, so the next Fetch finds spans.
 //! While producers write, a consumer's read is [admitted](ColdRead::admit) as a whole, and each of its pieces is throttled.
 //!
 //! Invariants:
-//! - Corrupt data is never served. Only `read` reports it, with file, position and offset. All other steps just stop before it.
+//! - Corrupt data is never served. Only `read` reports it, with file, position and offset. All other steps just stop before it,
+//!   except that a range whose pages were evicted is validated again while it is sent. Damage there is logged, and closes the connection.
 //! - A range lies below the high watermark, so only an unclean leader election truncates it. The log remembers the highest offset that
 //!   it has sent this way, because a socket may hold the pages indefinitely.
 

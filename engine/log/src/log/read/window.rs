@@ -1,8 +1,8 @@
 //! The buffers of one read: a window of a segment, which grows from a first batch as it is read. It decodes headers and
 //! validates batches. The window of a fetch adds spans for them.
 //!
-//! Invariant: a validation applies to one read only, because a disk can return different bytes the second time. So the window
-//! returns the very memory that it has validated.
+//! Invariant: a validation applies only to the bytes that were read, because a disk can return different ones the second time. So the
+//! window returns the very memory that it has validated, and a span covers pages only while they stay cached.
 
 use std::ops::Range;
 

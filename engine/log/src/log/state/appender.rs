@@ -7,6 +7,8 @@
 //!
 //! What adds or removes no record at the end needs no lock, and is in `upkeep`: the active segment can be rolled, an epoch without records
 //! can begin or go, and what describes idle producers or deleted records can be forgotten. Written batches leave the tail without it too.
+//! Nor is it needed to note a producer's first sequence for a verification, to settle transactions as the high watermark advances
+//! (`progress`), or to begin and end direct appends, which bypass both lanes.
 //!
 //! The lock is granted in the order of the first polls, which is therefore the order of the offsets. It is the first in the
 //! [lock order](crate::lock_order).

@@ -9,6 +9,7 @@
 //! lock, completely written segments can leave the front of the list in memory, which may advance the written position. Their files are
 //! renamed under the lock, and unlinked without it.
 //!
+//! The sync lock guards no data: it only makes calls of `Log::sync` take turns. The synced position is recorded without a lock (`progress`).
 //! The flags need no lock. See the [lock order](crate::lock_order).
 
 use std::cell::Cell;
@@ -38,7 +39,7 @@ pub(crate) struct Flusher {
     is_closing_segments: Cell<bool>,
 }
 
-/// The proof that nobody else writes to the log's segments, or renames them.
+/// The proof that nobody else writes to the log's segments, or renames them. Its type does not say which log's lock it is.
 pub(crate) struct FlushLock {
     _permit: Held,
 }

@@ -16,6 +16,7 @@ use crate::canary::Canary;
 use crate::log::files::DeletionLock;
 use crate::log::history::PendingDeletion;
 use crate::log::status::Status;
+use crate::log::tail::Chunk;
 use crate::log::{Log, ProducerBudget, Segment, Tiering, VerificationGuard};
 
 impl Log {
@@ -114,8 +115,15 @@ impl LogState {
         self.history.end_deletion(deletion);
     }
 
-    /// Evicts the oldest chunk, and returns whether there was one. The caller has checked that it is written, or is discarding it.
-    pub(crate) fn evict_front(&mut self, log: &Log) -> bool {
+    /// Evicts the oldest chunk, which is written. Returns whether there was one.
+    pub(crate) fn evict_written_front(&mut self, log: &Log) -> bool {
+        let is_written = |chunk: &Chunk| chunk.end_offset <= self.offsets.written_end();
+        assert!(self.tail.chunks().front().is_none_or(is_written), "eviction of unwritten records");
+        self.evict_front(log)
+    }
+
+    /// Evicts the oldest chunk, written or not. Returns whether there was one.
+    pub(super) fn evict_front(&mut self, log: &Log) -> bool {
         let Some(chunk) = self.tail.chunks_mut().pop_front() else { return false };
         log.tails.dropped(&log.volume().tails, chunk.memory_bytes(), self.tail.chunks().is_empty());
         self.journal.note_evicted(&chunk, &self.offsets);
@@ -124,6 +132,7 @@ impl LogState {
 
     /// Evicts a tail that is written up to its end `at`. The last partial page stays, so the next append does not wait for a read.
     pub(crate) fn evict_written_tail(&mut self, log: &Log, at: LogPosition) {
+        assert!(self.offsets.written_end() >= self.end(), "eviction of unwritten records");
         self.tail.keep_last_page(at);
         while self.evict_front(log) {}
     }

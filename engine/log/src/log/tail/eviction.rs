@@ -17,7 +17,7 @@ pub(crate) fn drop_oldest_chunk(log: &Log) -> bool {
     let mut state = log.state.borrow_mut();
     let written = state.offsets().written_end();
     let droppable = |chunk: &Chunk| chunk.sealed && chunk.is_written() && chunk.end_offset <= written;
-    state.tail().chunks().front().is_some_and(droppable) && state.evict_front(log)
+    state.tail().chunks().front().is_some_and(droppable) && state.evict_written_front(log)
 }
 
 /// Reads the active segment's last partial page, with which the next chunk must start.
@@ -50,7 +50,7 @@ pub(super) fn drop_idle_chunks(log: &Log) {
         let idle = |chunk: &Chunk| now.since(chunk.touched).as_millis() >= u128::from(CHUNK_IDLE_MS);
         let droppable =
             |chunk: &Chunk| idle(chunk) && chunk.end_offset <= synced && (chunk.sealed || synced == end);
-        if !state.tail().chunks().front().is_some_and(droppable) || !state.evict_front(log) {
+        if !state.tail().chunks().front().is_some_and(droppable) || !state.evict_written_front(log) {
             return;
         }
     }
