@@ -262,8 +262,8 @@ pub const LONG_BATCH_BYTES: usize = 64 << 10;
 pub const SEARCH_READ_BYTES: u64 = 8 << 10;
 
 /// Minimum and maximum number of idle segment files kept open per shard and directory. Between them, the
-/// number is a share of the process's open file limit.
-pub const OPEN_SEGMENTS_MIN: usize = 64;
+/// number is a share of the process's open file limit. With the minimum, 64 shards fit into half of the common limit of 1,024.
+pub const OPEN_SEGMENTS_MIN: usize = 8;
 pub const OPEN_SEGMENTS_MAX: usize = 4096;
 
 /// Cached index blocks may take half of a shard's part of `cache.bytes`, divided by the first value, and unwritten
