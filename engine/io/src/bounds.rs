@@ -15,6 +15,9 @@ pub const TURN_TIME_MAX: Duration = Duration::from_millis(3);
 /// How long a shard does the work of sleeping ones at the end of a turn. Its own I/O waits meanwhile.
 pub(crate) const VISITS_TIME_MAX: Duration = Duration::from_micros(500);
 
+/// The largest send that a host makes for its guest. A larger one takes longer than waking the guest does.
+pub(crate) const VISIT_SEND_BYTES_MAX: usize = 64 << 10;
+
 /// A shard visits no other while its thread has used more than this share of a core, in the last interval.
 pub(crate) const HOST_BUSY_SHARE: f64 = 0.6;
 pub(crate) const HOST_LOAD_INTERVAL: Duration = Duration::from_millis(10);

@@ -367,6 +367,18 @@ pub trait Driver {
         true
     }
 
+    /// On a visit, sends a prefix of `data` from the calling thread and returns its length, so that the driver's own thread can sleep
+    /// on. None if the send has to be submitted: the socket is full, or that thread is awake or has to wake up anyway.
+    fn send_while_asleep(
+        &self,
+        _socket: SocketId,
+        _data: &[Bytes],
+        _more: bool,
+        _record: Option<RecordType>,
+    ) -> Option<io::Result<usize>> {
+        None
+    }
+
     /// The CPU time of the calling thread.
     fn thread_cpu(&self) -> Duration {
         Duration::ZERO

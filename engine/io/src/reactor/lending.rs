@@ -2,8 +2,8 @@
 //!
 //! A keyed request brings a few microseconds of work to most shards, and waking a core costs ten times that. So a shard that has time to
 //! spare, the **host**, does not wake the shards to which it has given work. At the end of its turn it **visits** them: it runs their
-//! ready tasks on its own thread. It wakes a guest only for what needs the guest's thread: I/O, an earlier timer, or more work than a
-//! visit may take. A busy host wakes all, so a busy broker uses every core.
+//! ready tasks on its own thread, and makes their small sends. It wakes a guest only for what needs the guest's thread: other I/O, an
+//! earlier timer, or more work than a visit may take. A busy host wakes all, so a busy broker uses every core.
 //!
 //! Invariants:
 //!

@@ -1,12 +1,16 @@
 //! Tests of lending on both real drivers: who runs a sleeping shard's work, and that its own thread misses none of it.
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
+use std::io::Read;
+use std::net::{TcpListener, TcpStream};
 use std::rc::Rc;
 use std::thread::{self, ThreadId};
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use super::sync::Latch;
-use super::{Io, Mesh, MeshEnd};
+use super::{Io, Mesh, MeshEnd, Socket};
 use crate::id::ShardId;
 use crate::io::{DriverChoice, OpenMode};
 
@@ -14,13 +18,19 @@ struct Shard {
     io: Io,
     served: Cell<u64>,
     ended: Latch,
+    socket: OnceCell<Socket>,
 }
 
 const GUEST: ShardId = ShardId(1);
 
 fn start(choice: DriverChoice, end: MeshEnd<Shard>) -> (Rc<Shard>, Mesh<Shard>) {
     let io = Io::with_lending(choice.open().unwrap());
-    let shard = Rc::new(Shard { io: io.clone(), served: Cell::new(0), ended: Latch::default() });
+    let shard = Rc::new(Shard {
+        io: io.clone(),
+        served: Cell::new(0),
+        ended: Latch::default(),
+        socket: OnceCell::new(),
+    });
     (Rc::clone(&shard), end.attach(&io, shard))
 }
 
@@ -82,6 +92,66 @@ fn a_guest_is_woken_for_a_timer_a_yield_and_io_that_begin_on_a_visit() {
         .await;
         until_visited(io, mesh, |there| async move { drop(there.io.list_dir("/".as_ref()).await.unwrap()) })
             .await;
+    });
+}
+
+/// Connects the guest to a peer of the test.
+async fn connect_guest(mesh: &Mesh<Shard>) -> TcpStream {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    let connect = move |there: Rc<Shard>| async move {
+        assert!(there.socket.set(there.io.connect(address).await.unwrap()).is_ok());
+    };
+    mesh.call(GUEST, connect).await.unwrap();
+    listener.accept().unwrap().0
+}
+
+#[test]
+fn a_small_send_of_a_guest_does_not_wake_it() {
+    with_guest(async |io, mesh| {
+        let mut peer = connect_guest(mesh).await;
+        for _ in 0..10_000 {
+            io.sleep(Duration::from_millis(2)).await;
+            let ended_on = mesh.call(GUEST, |there| async move {
+                let parts = vec![Bytes::from_static(b"ab"), Bytes::from_static(b"c")];
+                there.socket.get().unwrap().send_all(parts, false).await.unwrap();
+                (thread::current().id(), there.io.driver().has_unstarted())
+            });
+            let ended_on = ended_on.await.unwrap();
+            let mut received = [0; 3];
+            peer.read_exact(&mut received).unwrap();
+            assert_eq!(&received, b"abc");
+            if ended_on == (thread::current().id(), false) {
+                return;
+            }
+        }
+        panic!("the guest was woken for each send");
+    });
+}
+
+/// The sends fill the socket, so that one is partial, and its rest waits on the guest's own thread.
+#[test]
+fn sends_that_begin_on_visits_arrive_whole_and_in_order() {
+    const SENDS: usize = 400;
+    const BYTES: usize = 60_001;
+    with_guest(async |io, mesh| {
+        let mut peer = connect_guest(mesh).await;
+        let reader = thread::spawn(move || {
+            thread::sleep(Duration::from_millis(500));
+            let mut received = vec![0; BYTES];
+            for number in 0..SENDS {
+                peer.read_exact(&mut received).unwrap();
+                assert!(received.iter().all(|byte| *byte == number as u8), "send {number}");
+            }
+        });
+        for number in 0..SENDS {
+            io.sleep(Duration::from_millis(1)).await;
+            let send = move |there: Rc<Shard>| async move {
+                there.socket.get().unwrap().send_all(vec![vec![number as u8; BYTES].into()], false).await
+            };
+            mesh.call(GUEST, send).await.unwrap().unwrap();
+        }
+        reader.join().unwrap();
     });
 }
 

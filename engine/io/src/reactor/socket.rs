@@ -11,7 +11,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use super::file::count;
 use super::op::unexpected;
 use super::turn::Io;
-use crate::bounds::{ZERO_COPY_BYTES_MIN, ZERO_COPY_RESPONSE_BYTES_MAX};
+use crate::bounds::{VISIT_SEND_BYTES_MAX, ZERO_COPY_BYTES_MIN, ZERO_COPY_RESPONSE_BYTES_MAX};
 use crate::io::{
     Buffer, ListenerId, Op, Outcome, RecordType, SharedFile, SocketId, TlsKey, ZeroCopyConnection,
 };
@@ -157,15 +157,20 @@ impl Socket {
     ) -> io::Result<()> {
         let mut rest: usize = data.iter().map(Bytes::len).sum();
         while rest > 0 {
-            let unsent = data.clone();
-            let op = Op::Send { socket: self.id(), data, more, record };
-            let sent = count(self.io.submit(op).await.result)?;
+            let on_visit = || self.io.driver().send_while_asleep(self.id(), &data, more, record);
+            let sent = match (rest <= VISIT_SEND_BYTES_MAX).then(on_visit).flatten() {
+                Some(sent) => sent?,
+                None => {
+                    let op = Op::Send { socket: self.id(), data: data.clone(), more, record };
+                    count(self.io.submit(op).await.result)?
+                }
+            };
             if sent == 0 {
                 return Err(io::ErrorKind::WriteZero.into());
             }
             sent_bytes(sent);
             rest = rest.saturating_sub(sent);
-            data = skip(unsent, sent);
+            data = skip(data, sent);
         }
         Ok(())
     }

@@ -7,7 +7,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::fd::RawFd;
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use nix::errno::Errno;
 use nix::libc;
 use nix::sys::epoll::EpollFlags;
@@ -15,8 +15,8 @@ use nix::sys::socket::SockaddrStorage;
 
 use crate::bounds::TRANSFER_BYTES_MAX;
 use crate::io::kernel::blocking::uninterrupted;
-use crate::io::kernel::message::{Message, Peer, send_flags};
-use crate::io::{Buffer, Completion, Op, OpId, Outcome, RecordType, SocketId};
+use crate::io::kernel::message::{Message, Peer};
+use crate::io::{Buffer, Completion, Op, OpId, Outcome, SocketId};
 
 const FAILED: EpollFlags = EpollFlags::EPOLLERR.union(EpollFlags::EPOLLHUP);
 
@@ -140,7 +140,7 @@ fn attempt(descriptor: RawFd, op: &mut Op, message: &mut Message) -> io::Result<
         Op::Recv { buf, .. } => receive(descriptor, buf, room).map(Outcome::Count),
         Op::Send { data, .. } if data.is_empty() => check_writable(descriptor).map(|()| Outcome::Done),
         Op::Send { data, more, record, .. } => {
-            send(descriptor, data, *more, *record, message).map(Outcome::Count)
+            message.try_send(descriptor, data, *more, *record).map(Outcome::Count)
         }
         Op::Accept { .. } => accept(descriptor),
         Op::Connect { address } => connect(descriptor, *address),
@@ -155,23 +155,6 @@ fn receive(socket: RawFd, buf: &mut BytesMut, room: usize) -> io::Result<usize> 
     // SAFETY: the kernel wrote that many bytes into the spare capacity behind the length.
     unsafe { buf.set_len(buf.len() + received) };
     Ok(received)
-}
-
-fn send(
-    socket: RawFd,
-    data: &[Bytes],
-    more: bool,
-    record: Option<RecordType>,
-    message: &mut Message,
-) -> io::Result<usize> {
-    let flags = send_flags(data, more) | libc::MSG_DONTWAIT;
-    if let ([one], None) = (data, record) {
-        // SAFETY: the bytes outlive the call.
-        return uninterrupted(|| unsafe { libc::send(socket, one.as_ptr().cast(), one.len(), flags) });
-    }
-    let header = message.describe(data, record);
-    // SAFETY: the header points into the message and to the bytes, which outlive the call.
-    uninterrupted(|| unsafe { libc::sendmsg(socket, header, flags) })
 }
 
 /// Returns EAGAIN if the send buffer is full. After such a poll, the kernel sends an event when it has room.

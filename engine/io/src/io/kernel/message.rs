@@ -1,10 +1,13 @@
 //! The structures that sendmsg(2) and accept(2) take.
 
+use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
+use std::os::fd::RawFd;
 
 use bytes::Bytes;
 use nix::libc;
 
+use super::blocking::uninterrupted;
 use crate::bounds::{SEND_BUFFERS_MAX, TRANSFER_BYTES_MAX};
 use crate::io::RecordType;
 
@@ -54,6 +57,24 @@ impl Message {
         self.point_to(data);
         self.set_record_type(record.filter(|record| *record != RecordType::DATA));
         &raw const self.header
+    }
+
+    /// Sends a prefix of `data` on this thread, and returns its length. EAGAIN means that the socket is full.
+    pub fn try_send(
+        &mut self,
+        socket: RawFd,
+        data: &[Bytes],
+        more: bool,
+        record: Option<RecordType>,
+    ) -> io::Result<usize> {
+        let flags = send_flags(data, more) | libc::MSG_DONTWAIT;
+        if let ([one], None) = (data, record) {
+            // SAFETY: the bytes outlive the call.
+            return uninterrupted(|| unsafe { libc::send(socket, one.as_ptr().cast(), one.len(), flags) });
+        }
+        let header = self.describe(data, record);
+        // SAFETY: the header points into the message and to the bytes, which outlive the call.
+        uninterrupted(|| unsafe { libc::sendmsg(socket, header, flags) })
     }
 
     /// Sets the TLS record type. None means application data.

@@ -40,6 +40,7 @@ use self::contention::SchedulingMode;
 use self::event_loop::EventLoop;
 use self::free_space::FreeSpace;
 use self::mapped::MappedFiles;
+use self::message::Message;
 use self::page_cache::PageCache;
 use super::{
     Capabilities, Completion, DirEntry, Doorbell, Driver, FileId, FileUsers, ListenOptions, ListenerId,
@@ -54,6 +55,8 @@ pub struct KernelDriver<B: Backend> {
     doorbell: Arc<dyn Doorbell>,
     entropy: RefCell<blocking::Entropy>,
     mapped: RefCell<MappedFiles>,
+    /// The header of the sends on visits.
+    message: RefCell<Box<Message>>,
     page_cache: PageCache,
     free_space: FreeSpace,
     open_files_max: usize,
@@ -74,6 +77,7 @@ impl<B: Backend> KernelDriver<B> {
             event_loop: RefCell::new(event_loop),
             entropy: RefCell::new(blocking::Entropy::new()),
             mapped: RefCell::default(),
+            message: RefCell::new(Message::empty()),
             page_cache: PageCache::probe(),
             free_space: FreeSpace::default(),
             open_files_max: usize::try_from(capabilities.open_files_max).unwrap_or(usize::MAX),
@@ -208,6 +212,23 @@ impl<B: Backend> Driver for KernelDriver<B> {
 
     fn has_unstarted(&self) -> bool {
         self.event_loop.borrow().has_unstarted
+    }
+
+    fn send_while_asleep(
+        &self,
+        socket: SocketId,
+        data: &[Bytes],
+        more: bool,
+        record: Option<RecordType>,
+    ) -> Option<io::Result<usize>> {
+        let event_loop = self.event_loop.borrow();
+        if !event_loop.is_asleep || event_loop.has_unstarted {
+            return None;
+        }
+        match self.message.borrow_mut().try_send(socket.0, data, more, record) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => None,
+            sent => Some(sent),
+        }
     }
 
     fn thread_cpu(&self) -> Duration {
