@@ -179,7 +179,7 @@ async fn find(
         } else {
             resolutions = resolve(&context.entries);
         }
-        if std::mem::take(&mut is_first) {
+        if !resolutions.is_empty() && std::mem::take(&mut is_first) {
             request.client.affinity.note(
                 services.id,
                 resolutions.iter().flatten().map(|resolution| services.owning_shard(*resolution)),

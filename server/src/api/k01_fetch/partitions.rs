@@ -1,8 +1,8 @@
 //! The partitions of one fetch session, and which of them a fetch has to probe.
 //!
 //! A partition is *due* from the time at which the client changes it or its log's watch reports a change, until its
-//! reader has nothing to fetch or to learn. So a fetch costs what has changed, and not what the session holds. No
-//! watch reports a change of metadata or permissions, or a follower's need to show that it is alive. So all partitions are due
+//! reader has nothing to fetch or to learn. So a fetch costs what has changed, and not what the session holds. A consumer that only
+//! moves on to the end of the records that it has just got changes nothing: the watch of that fetch is still armed. No watch reports a change of metadata or permissions, or a follower's need to show that it is alive. So all partitions are due
 //! after each new image, and at an interval.
 
 use std::collections::BTreeMap;
@@ -39,6 +39,8 @@ struct Partition {
     position: u64,
     high_watermark: i64,
     log_start: i64,
+    /// The end of the last response, if that has brought a consumer all the records that it may see. Only the next request can use it.
+    served_end: Option<i64>,
 }
 
 impl Partition {
@@ -46,13 +48,18 @@ impl Partition {
         (self.high_watermark, self.log_start) == (bounds.high_watermark, bounds.log_start)
     }
 
-    /// Whether the reader has nothing to fetch, and the armed watch will report when that changes.
-    fn is_at_end(&self, found: &Found) -> bool {
-        let is_at_end = |bounds: &Bounds| {
-            bounds.tier == Tier::Local && bounds.is_open && self.entry.fetch_offset >= bounds.visible_end
-        };
-        found.bounds.as_ref().is_ok_and(is_at_end) && !found.is_update()
+    /// Whether `entry` only moves on to the end of the log, so that a probe would find nothing that the watch does not report.
+    fn is_caught_up_by(&self, entry: &Entry) -> bool {
+        let at = |end| Entry { fetch_offset: end, stored: end, ..self.entry.clone() };
+        self.served_end.is_some_and(|end| *entry == at(end))
     }
+}
+
+/// Whether a reader at `offset` has nothing to fetch, and the armed watch will report when that changes.
+fn is_at_end(offset: i64, found: &Found) -> bool {
+    let is_at_end =
+        |bounds: &Bounds| bounds.tier == Tier::Local && bounds.is_open && offset >= bounds.visible_end;
+    found.bounds.as_ref().is_ok_and(is_at_end) && !found.is_update()
 }
 
 /// The circumstances in which all partitions were last made due.
@@ -88,10 +95,22 @@ impl SessionPartitions {
             self.next_number += 1;
             self.weight += weight(&entry.topic);
             let watch = self.watch_set.watch(key);
-            Partition { entry: entry.clone(), watch, position: key, high_watermark: -1, log_start: -1 }
+            let (high_watermark, log_start) = (-1, -1);
+            Partition {
+                entry: entry.clone(),
+                watch,
+                position: key,
+                high_watermark,
+                log_start,
+                served_end: None,
+            }
         });
-        partition.entry = entry;
-        self.due.insert(partition.position, key);
+        if partition.is_caught_up_by(&entry) {
+            self.due.remove(&partition.position);
+        } else {
+            self.due.insert(partition.position, key);
+        }
+        (partition.entry, partition.served_end) = (entry, None);
         &partition.watch
     }
 
@@ -127,10 +146,15 @@ impl SessionPartitions {
         self.due = self.by_key.iter().map(|(key, partition)| (partition.position, *key)).collect();
     }
 
-    /// The due partitions and their watches, in serving order.
-    pub(super) fn due(&self) -> (Vec<Entry>, Vec<LogWatch>) {
-        let due = self.due.values().filter_map(|key| self.by_key.get(key));
-        due.map(|partition| (partition.entry.clone(), partition.watch.clone())).unzip()
+    /// The due partitions and their watches, in serving order. They are about to be probed.
+    pub(super) fn due(&mut self) -> (Vec<Entry>, Vec<LogWatch>) {
+        let due = self.due.values().filter_map(|key| {
+            let partition = self.by_key.get_mut(key)?;
+            // The report that its watch may have made is taken by now.
+            partition.served_end = None;
+            Some((partition.entry.clone(), partition.watch.clone()))
+        });
+        due.unzip()
     }
 
     /// All partitions, in serving order.
@@ -144,7 +168,7 @@ impl SessionPartitions {
     pub(super) fn note_probe(&mut self, key: u64, found: &Found) {
         if let (Some(partition), Ok(bounds)) = (self.by_key.get(&key), &found.bounds)
             && partition.has_sent(bounds)
-            && partition.is_at_end(found)
+            && is_at_end(partition.entry.fetch_offset, found)
         {
             self.due.remove(&partition.position);
         }
@@ -166,7 +190,12 @@ impl SessionPartitions {
             partition.position = self.next_number;
             self.next_number += 1;
             self.due.insert(partition.position, key);
-        } else if partition.is_at_end(found) {
+            // A follower's next fetch offset says what it has stored, and must reach the log.
+            let is_consumer =
+                self.last_full_probe.as_ref().is_some_and(|last| last.reader.follower.is_none());
+            partition.served_end =
+                Some(found.next_offset).filter(|end| is_consumer && is_at_end(*end, found));
+        } else if is_at_end(partition.entry.fetch_offset, found) {
             self.due.remove(&partition.position);
         }
         has_records || has_changed || found.is_update()

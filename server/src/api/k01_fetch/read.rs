@@ -211,6 +211,9 @@ pub(super) async fn read_records(
             thalweg_replication::check_leader_epoch(read.current_leader_epoch, log.leader_epoch())?;
             if let Some(follower) = read.follower {
                 services.replicas.record_sent_bytes(read.partition, follower, slice.total_bytes);
+            } else if slice.next_offset >= slice.visible_end {
+                // A session does not probe this offset, and the consumer must not seem to have stopped before it.
+                log.note_fetch(Offset::new(slice.next_offset));
             }
             let shared_bytes_min =
                 if in_file.is_some() { SHARED_SLICE_BYTES_MIN } else { read.shared_bytes_min };

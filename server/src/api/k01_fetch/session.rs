@@ -481,6 +481,41 @@ mod tests {
         assert_eq!(indexes(&open(&sessions, &request((id, 3), &[], &[]), NOW).unwrap()), [0]);
     }
 
+    /// A session of one partition, whose reader has just got the records from offset 0 to `served`. The log ends at 3.
+    fn served(sessions: &FetchSessions, reader: &Reader, served: i64) -> i32 {
+        let mut full = sessions.open(&request((0, 0), &[(0, 0)], &[]), NOW, || 1 << 33).unwrap();
+        IMAGE.with(|image| sessions.select_due(&mut full, image, reader, NOW));
+        sessions.update(&full, &[Found { next_offset: served, ..found(3, b"records") }]);
+        full.session_id
+    }
+
+    #[test]
+    fn only_a_consumer_that_moves_on_to_the_end_of_the_log_is_not_probed() {
+        let follower = Reader { follower: Some(2), ..CONSUMER };
+        for (reader, end, next, probes) in [
+            (&CONSUMER, 3, 3, 0),
+            (&CONSUMER, 3, 2, 1),
+            (&CONSUMER, 3, 4, 1),
+            (&CONSUMER, 2, 2, 1),
+            (&follower, 3, 3, 1),
+        ] {
+            let sessions = FetchSessions::with_capacity(10);
+            let fetch = request((served(&sessions, reader, end), 1), &[(0, next)], &[]);
+            let mut context = sessions.open(&fetch, NOW, || 0).unwrap();
+            IMAGE.with(|image| sessions.select_due(&mut context, image, reader, NOW));
+            assert_eq!(context.entries.len(), probes, "served to {end}, and fetches from {next}");
+        }
+    }
+
+    /// The fetch in between is throttled or taken over, and may have taken the watch's report of an append.
+    #[test]
+    fn a_consumer_that_moves_on_to_the_end_one_fetch_later_is_probed() {
+        let sessions = FetchSessions::with_capacity(10);
+        let id = served(&sessions, &CONSUMER, 3);
+        assert_eq!(indexes(&open(&sessions, &request((id, 1), &[], &[]), NOW).unwrap()), [0]);
+        assert_eq!(indexes(&open(&sessions, &request((id, 2), &[(0, 3)], &[]), NOW).unwrap()), [0]);
+    }
+
     #[test]
     fn after_a_wait_only_partitions_with_something_to_report_are_probed_again() {
         let sessions = FetchSessions::with_capacity(10);
