@@ -47,6 +47,7 @@ if [ -z "$daemon" ]; then exec "$server" "$@"; fi
 log_dir=${LOG_DIR:-$base/logs}
 # The log names topics, users and clients.
 (umask o= && mkdir -p "$log_dir" && : >>"$log_dir/kafkaServer.out")
+[ ! -O "$log_dir/kafkaServer.out" ] || [ ! -f "$log_dir/kafkaServer.out" ] || chmod o= "$log_dir/kafkaServer.out"
 # A session of its own, so that the end of this terminal does not end the server.
 # Appended: there is no other log, and the last words of a server that crashed are needed after it was started again.
 nohup setsid "$server" "$@" >>"$log_dir/kafkaServer.out" 2>&1 </dev/null &

@@ -38,7 +38,7 @@ pub struct Identity {
     pub dirs: Vec<PathBuf>,
     /// When Kafka last started on one of the directories, in wall-clock ms. None if it never did.
     pub foreign_start_ms: Option<i64>,
-    /// The marks that an embedded engine leaves or reads.
+    /// What earlier starts and an embedded engine have marked.
     pub marks: DirectoryMarks,
 }
 
@@ -125,7 +125,7 @@ pub enum IdentityError {
 /// [`IdentityError`]; nothing has been changed.
 pub fn read(config: &BrokerConfig, dirs: &[PathBuf]) -> Result<Identity, IdentityError> {
     let identity = read_with(config, dirs, read_file)?;
-    Ok(Identity { marks: DirectoryMarks::read(dirs, config.log_dirs.len() > 1), ..identity })
+    Ok(Identity { marks: DirectoryMarks::read(dirs, config), ..identity })
 }
 
 /// Like [`read`], without marks and with a custom file reader. `read_file` returns the file at a path if it exists, and its

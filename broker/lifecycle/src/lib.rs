@@ -37,7 +37,7 @@ pub use host::{Host, NotReady};
 pub use identity::Identity;
 pub use local_logs::describe_logs;
 pub use log_config::reconfigure_logs;
-pub use marks::DirectoryMarks;
+pub use marks::{AUTHORIZER_MARK_NAME, DirectoryMarks};
 pub use origin::Origin;
 pub use preflight::with_reactor;
 pub use producer_id::{ProducerIdLease, take_producer_ids};

@@ -15,8 +15,9 @@ use thalweg_runtime::Shard;
 use thalweg_runtime::budget::MemoryBudget;
 
 use crate::plane::StandalonePlane;
-use crate::preflight::{self, LogDirs};
+use crate::preflight;
 use crate::start::MetadataStartError;
+use crate::unseen_dir::UnseenDir;
 
 /// The value of `cluster.mode` for this control plane.
 const MODE: &str = "standalone";
@@ -63,30 +64,23 @@ impl ControlPlaneFactory for StandaloneFactory {
         })
     }
 
-    /// Refuses a damaged metadata log, and a start without data that may be on a failed or unmounted disk.
+    /// Refuses a damaged metadata log, and a start without data that may be on a failed, unmounted or unlisted disk.
     fn preflight(&self, context: &BrokerContext) -> Result<(), FatalError> {
         let (identity, empty) = (&context.identity, (*context.metadata.snapshot()).clone());
-        let unidentified_dirs = identity.unidentified_dirs();
         let log = metadata_log(identity);
         if log.is_none() {
             let unusable = empty.config.log_dirs.len().saturating_sub(identity.dirs.len());
             if unusable > 0 {
                 return Err(MetadataStartError::Degraded(unusable).into());
             }
-            if let Some(dir) = unidentified_dirs.first().cloned() {
-                let missing = "the metadata log was not found in any log directory".to_owned();
-                return Err(MetadataStartError::Unidentified { dir, missing }.into());
+            if let Some(unseen) = UnseenDir::of(identity) {
+                return Err(unseen.may_have_metadata().into());
             }
         }
         with_reactor(context.config.io_driver, async |io| {
             preview::check_no_duplicates(io, &identity.dirs).await?;
             let Some(log) = log else { return Ok(()) };
-            let dirs = LogDirs {
-                usable: &identity.dirs,
-                unidentified_dirs: &unidentified_dirs,
-                foreign_start_ms: identity.foreign_start_ms,
-            };
-            Ok(preflight::check(io, &log, empty, dirs).await?)
+            Ok(preflight::check(io, &log, empty, identity).await?)
         })
     }
 

@@ -30,5 +30,6 @@ mod protection;
 mod source;
 mod start;
 pub mod testing;
+mod unseen_dir;
 
 pub use factory::{SELECTOR, StandaloneFactory};

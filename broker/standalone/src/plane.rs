@@ -93,7 +93,8 @@ impl Lifecycle for StandalonePlane {
             tracing::info!(event = "standalone_mode", "Starting as a standalone broker: {}", self.reason);
             let MetadataStart { topics, partitions, created, removed } = self.load(&host).await?;
             // The preflight cannot read every metadata log. This is still before retention applies the settings of the wrong file.
-            protection::check(&self.context.metadata.snapshot()).map_err(MetadataStartError::from)?;
+            protection::check(&self.context.metadata.snapshot(), &self.context.identity.marks)
+                .map_err(MetadataStartError::from)?;
             // Write `meta.properties` only after loading, so that the next start still detects an unmounted disk.
             self.context.identity.store(&self.service.io).await?;
             self.context.identity.marks.update(&self.service.io).await;

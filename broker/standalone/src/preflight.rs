@@ -3,12 +3,13 @@
 //! It reads the metadata log through the engine's read-only preview. Checks that the preview cannot decide
 //! are left to `start`.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use thalweg_config::DynamicConfig;
 use thalweg_engine_core::id::{METADATA_TOPIC_ID, PartitionId};
 use thalweg_engine_core::reactor::Io;
 use thalweg_engine_core::recovery::preview::{self, FoundPartition, PreviewDepth};
+use thalweg_lifecycle::Identity;
 use thalweg_lifecycle::bounds::TOPICS_PER_TURN;
 use thalweg_metadata::MetadataImage;
 
@@ -16,17 +17,8 @@ use crate::adoption::{DirectoryState, FoundLog, reconcile};
 use crate::election::elect_all;
 use crate::protection;
 use crate::source::{SourceError, replay_preview};
-use crate::start::{MetadataStartError, check_unidentified_dirs, missing_log};
-
-/// The state of the log directories at startup.
-#[derive(Clone, Copy)]
-pub(crate) struct LogDirs<'a> {
-    pub usable: &'a [PathBuf],
-    /// Directories that lack `meta.properties` although others have it.
-    pub unidentified_dirs: &'a [PathBuf],
-    /// When Kafka last started on the directories, in wall-clock ms.
-    pub foreign_start_ms: Option<i64>,
-}
+use crate::start::MetadataStartError;
+use crate::unseen_dir::UnseenDir;
 
 const METADATA_PARTITION: PartitionId = PartitionId { topic: METADATA_TOPIC_ID, index: 0 };
 
@@ -47,15 +39,16 @@ pub(crate) async fn settings(
 /// Checks the metadata log in `directory`. `empty`: an image without topics.
 ///
 /// # Errors
-/// If the log is damaged, its [`protection`] would not apply, or a partition is missing that may be on a disk that is not mounted.
+/// If the log is damaged, its [`protection`] would not apply, or a partition is missing that may be in an [unseen directory](UnseenDir).
 pub(crate) async fn check(
     io: &Io,
     directory: &Path,
     empty: MetadataImage,
-    dirs: LogDirs<'_>,
+    identity: &Identity,
 ) -> Result<(), MetadataStartError> {
-    let LogDirs { usable, unidentified_dirs, foreign_start_ms } = dirs;
-    let needs_all = !unidentified_dirs.is_empty() || protection::applies(&empty.config);
+    let (usable, foreign_start_ms, unseen) =
+        (&identity.dirs, identity.foreign_start_ms, UnseenDir::of(identity));
+    let needs_all = unseen.is_some() || protection::applies(&empty.config, &identity.marks);
     let depth = if needs_all { PreviewDepth::Journal } else { PreviewDepth::Segments };
     let Some(log) =
         preview::log(io, directory, METADATA_PARTITION, depth).await.map_err(SourceError::Corrupt)?
@@ -66,9 +59,7 @@ pub(crate) async fn check(
     if !needs_all || !log.is_complete {
         return Ok(());
     }
-    if unidentified_dirs.is_empty() {
-        return Ok(protection::check(&builder.finish().0)?);
-    }
+    let Some(unseen) = unseen else { return Ok(protection::check(&builder.finish().0, &identity.marks)?) };
     let shards = builder.image().config.shards;
     let as_log = |FoundPartition { id, topic, directory }| FoundLog {
         shard: id.owning_shard(shards),
@@ -85,5 +76,5 @@ pub(crate) async fn check(
     builder.apply_all(&findings.records).map_err(|error| MetadataStartError::Adopt(error.to_string()))?;
     elect_all(&mut builder, &found);
     while builder.resolve(TOPICS_PER_TURN) {}
-    check_unidentified_dirs(unidentified_dirs, || missing_log(builder.image()))
+    unseen.check_logs(builder.image())
 }

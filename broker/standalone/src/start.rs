@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use thalweg_engine_core::format::metadata_record::MetadataRecord;
+use thalweg_engine_core::handover::MULTIPLE_DIRS_MARK_NAME;
 use thalweg_engine_core::id::{METADATA_TOPIC_ID, PartitionId, ShardId};
 use thalweg_engine_core::log::LogOptions;
 use thalweg_engine_core::reactor::ShardGone;
@@ -24,6 +25,7 @@ use crate::initial_users::{self, InitialUsersError};
 use crate::logs::{LogService, MeshShards};
 use crate::protection::UnprotectedError;
 use crate::source::{EmbeddedLog, SourceError};
+use crate::unseen_dir::UnseenDir;
 
 pub(crate) type EmbeddedController = Controller<EmbeddedLog, MeshShards>;
 
@@ -44,6 +46,11 @@ pub enum MetadataStartError {
          mount it. If the directory is new or its data is lost, copy meta.properties into it from another log directory", dir.display()
     )]
     Unidentified { dir: PathBuf, missing: String },
+    #[error(
+        "this broker has had {count} log directories, log.dirs lists fewer, and {missing}. List all of them in log.dirs. If one is \
+         lost, and its partitions are to start empty, delete the file {MULTIPLE_DIRS_MARK_NAME} in each of the others"
+    )]
+    Unlisted { count: usize, missing: String },
     #[error(transparent)]
     Users(#[from] InitialUsersError),
     #[error(transparent)]
@@ -62,6 +69,7 @@ impl MetadataStartError {
             }
             Self::Degraded(_) => Some("metadata_log_offline"),
             Self::Unidentified { .. } => Some("log_dir_not_mounted"),
+            Self::Unlisted { .. } => Some("log_dir_not_listed"),
             _ => None,
         }
     }
@@ -92,16 +100,15 @@ pub(crate) async fn start(
     shard: &Rc<LogService>,
     identity: &Identity,
 ) -> Result<(EmbeddedController, MetadataStart), MetadataStartError> {
-    // Missing logs may be on a disk that should be mounted on one of these.
-    let unidentified_dirs = &identity.unidentified_dirs();
+    let unseen = UnseenDir::of(identity);
     let unusable = unusable_dirs(shard).await?;
     if !EmbeddedLog::exists(&shard.storage) {
         if unusable > 0 {
             return Err(MetadataStartError::Degraded(unusable));
         }
-        check_unidentified_dirs(unidentified_dirs, || {
-            Some("the metadata log was not found in any log directory".to_owned())
-        })?;
+        if let Some(unseen) = unseen {
+            return Err(unseen.may_have_metadata());
+        }
     }
     let source = EmbeddedLog::open(&shard.io, &shard.storage, shard.config.metadata_snapshot_bytes).await?;
     let found = found_logs(shard).await?;
@@ -110,7 +117,7 @@ pub(crate) async fn start(
         return Err(MetadataStartError::Degraded(unusable));
     }
     let mut builder = read.builder;
-    let is_complete = unusable == 0 && unidentified_dirs.is_empty() && !shard.storage.has_broken_links();
+    let is_complete = unusable == 0 && unseen.is_none() && !shard.storage.has_broken_links();
     let directories = DirectoryState {
         is_complete,
         foreign_start_ms: identity.foreign_start_ms,
@@ -123,7 +130,7 @@ pub(crate) async fn start(
         shard.io.yield_now().await;
     }
     warn_about_ignored_settings(builder.image());
-    check_unidentified_dirs(unidentified_dirs, || missing_log(builder.image()))?;
+    unseen.map_or(Ok(()), |unseen| unseen.check_logs(builder.image()))?;
     let removed = findings.remains.len();
     let left = remove(shard, findings.remains).await?;
     let image = builder.image();
@@ -198,25 +205,6 @@ async fn create_initial_users(
     initial_users::remove(&shard.io, first.dir()).await?;
     tracing::info!(credentials, "Created the SCRAM users of kafka-storage.sh format --add-scram");
     Ok(())
-}
-
-/// Refuses the start if something is missing that may be on a disk that is not mounted.
-pub(crate) fn check_unidentified_dirs(
-    unidentified_dirs: &[PathBuf],
-    missing: impl FnOnce() -> Option<String>,
-) -> Result<(), MetadataStartError> {
-    let Some(dir) = unidentified_dirs.first() else { return Ok(()) };
-    match missing() {
-        Some(missing) => Err(MetadataStartError::Unidentified { dir: dir.clone(), missing }),
-        None => Ok(()),
-    }
-}
-
-pub(crate) fn missing_log(image: &MetadataImage) -> Option<String> {
-    image.topics().find_map(|topic| {
-        let missing = topic.missing_logs(0).next()?;
-        Some(format!("partition {}-{} was not found in any log directory", topic.name, missing.index))
-    })
 }
 
 fn warn_about_missing_log(topic: &str, index: i32) {

@@ -69,6 +69,11 @@ pub enum DefaultDirError {
     )]
     Moved { found: PathBuf, named: PathBuf },
     #[error(
+        "log.dir names {named}, which has no data, while {found} holds a broker's data. The sample file of Thalweg 0.4.0 and \
+         Kafka's override log.dir with that directory. Add the line log.dirs={found} or log.dirs={named} to server.properties"
+    )]
+    Overridden { found: PathBuf, named: PathBuf },
+    #[error(
         "log.dirs is not set, and the data that an earlier start found in {found} is neither there nor in the default directory \
          {default}. If it was moved to another place, such as the home directory of root, move it to {default} and give it to this \
          user. To start without that data, delete {note}"
@@ -110,6 +115,9 @@ impl Content {
 /// Where the data may be, and the line to add.
 pub fn check_data_place(config: &BrokerConfig) -> Result<(), DefaultDirError> {
     if config.properties.names_log_dirs() {
+        if config.properties.get("log.dirs").is_none() {
+            check_not_overridden(&config.log_dirs, Path::new(KAFKAS_DEFAULT))?;
+        }
         return match &config.log_dirs[..] {
             [named] => check_named(named, &default_log_dir()),
             _ => Ok(()),
@@ -120,6 +128,17 @@ pub fn check_data_place(config: &BrokerConfig) -> Result<(), DefaultDirError> {
     check_among(&config.log_dirs[0], &USUAL_DIRS.map(Path::new), kafkas)?;
     check_readable(&config.log_dirs[0], temporary_dirs())?;
     check_arrived(&config.log_dirs[0])
+}
+
+/// For a tool that is about to use the default directory. Unlike a start, it may use one that has data of its own.
+///
+/// # Errors
+/// If the broker's data is somewhere else.
+pub fn check_default_has_data(default: &Path) -> Result<(), DefaultDirError> {
+    match check_among(default, &USUAL_DIRS.map(Path::new), None) {
+        Err(error @ DefaultDirError::Elsewhere { .. }) => Err(error),
+        _ => Ok(()),
+    }
 }
 
 impl DefaultDirError {
@@ -187,6 +206,15 @@ fn moved_into(dir: &Path) -> impl Iterator<Item = PathBuf> {
 fn near(default: &Path) -> impl Iterator<Item = PathBuf> {
     let parent = default.parent().into_iter();
     moved_into(default).chain(parent.flat_map(|parent| moved_into(parent).chain([parent.to_owned()])))
+}
+
+/// `log.dir` has had no effect beside the `log.dirs` of a former sample file, which has named `former`.
+fn check_not_overridden(named: &[PathBuf], former: &Path) -> Result<(), DefaultDirError> {
+    let is_empty = named.iter().all(|dir| Content::of(dir) == Content::Nothing);
+    if is_empty && Content::of(former) == Content::Thalweg {
+        return Err(DefaultDirError::Overridden { found: former.to_owned(), named: named[0].clone() });
+    }
+    Ok(())
 }
 
 /// A directory that has been formatted is meant to be new.
@@ -325,6 +353,16 @@ mod tests {
         assert_eq!(check_named(&home.path().join("other"), &default), Ok(()));
         let moved = DefaultDirError::Moved { found: default.clone(), named: named.to_owned() };
         assert_eq!(check_named(named, &default), Err(moved));
+    }
+
+    #[test]
+    fn log_dir_does_not_start_empty_beside_the_data_of_the_file_that_has_overridden_it() {
+        for (named, former, starts) in
+            [(&[][..], THALWEG, false), (FORMATTED, THALWEG, true), (&[], KAFKA, true)]
+        {
+            let (named, former) = (directory(named), directory(former));
+            assert_eq!(check_not_overridden(&[named.path().to_owned()], former.path()).is_ok(), starts);
+        }
     }
 
     /// The default directory of a user whose start has been refused, and the place of the data, which is then taken away.

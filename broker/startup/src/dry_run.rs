@@ -16,6 +16,8 @@ pub struct DryRun {
     pub is_running: bool,
     /// Whether the broker would join a cluster.
     pub is_member: bool,
+    /// Whether stored ACLs would prevent the start of a standalone broker without `authorizer.class.name`.
+    pub expects_authorizer: bool,
     /// The listeners that it would open, or an error in the file that the settings in its cluster may override.
     pub listeners: Result<Vec<Listener>, LoadError>,
     /// Its dynamic settings, as far as they can be read without recovery. None if its cluster holds them.
@@ -38,10 +40,11 @@ pub fn dry_run(
     let run = || {
         let checked = check(start, |_, _| {})?;
         let is_member = checked.control_plane.replicates();
+        let expects_authorizer = checked.context.identity.marks.expects_authorizer;
         let settings = |setup: Setup| setup.listeners.iter().map(|one| one.settings.clone()).collect();
         let stored = checked.control_plane.preview_settings(&checked.context)?;
         let listeners = with_stored_settings(checked, stored.as_ref())?.map(settings);
-        Ok(DryRun { is_running, is_member, listeners, stored })
+        Ok(DryRun { is_running, is_member, expects_authorizer, listeners, stored })
     };
     match run() {
         // The running broker may have replaced a file while it was read, so a refusal must repeat.

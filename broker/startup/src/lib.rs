@@ -26,7 +26,7 @@ pub mod temporary_dir;
 
 pub use check::{Checked, Start, check, context};
 pub use configuration::{Configuration, Sources};
-pub use default_dir::{DefaultDirError, check_data_place, settle_note};
+pub use default_dir::{DefaultDirError, check_data_place, check_default_has_data, settle_note};
 pub use dry_run::{DryRun, dry_run};
 pub use error::StartupError;
 pub use listeners::{ListenerSecurity, LoadError, Setup, name_listeners};
