@@ -7,7 +7,7 @@ use nix::unistd::geteuid;
 use thalweg_config::{Environment, Properties, default_log_dir};
 use thalweg_control_planes::CONTROL_PLANES;
 use thalweg_engine_core::format::meta_properties;
-use thalweg_startup::{Configuration, Sources};
+use thalweg_startup::{Configuration, Sources, check_default_has_data};
 
 use crate::failure::Failure;
 use crate::options::{Opt, Parsed, flag, text};
@@ -47,9 +47,10 @@ pub(crate) fn load(options: &Parsed) -> Result<Configuration, Failure> {
 /// The log directories of a broker whose settings, such as those in `file`, name none.
 ///
 /// # Errors
-/// If root runs the tool, and nothing shows that the broker is root's too. The default is in the home of the broker's user.
+/// If the broker's data is in a former default. If root runs the tool, and nothing shows that the broker is root's too. The default is in the home of the broker's user.
 pub(crate) fn default_log_dirs(file: Option<&Path>) -> Result<Vec<PathBuf>, Failure> {
     let dir = default_log_dir();
+    check_default_has_data(&dir).map_err(|error| Failure::message(format!("{error}.")))?;
     let is_roots = |file: &Path| file.metadata().is_ok_and(|it| it.uid() == 0);
     if !geteuid().is_root() || file.is_none_or(is_roots) && dir.join(meta_properties::FILE_NAME).exists() {
         return Ok(vec![dir]);

@@ -69,9 +69,14 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
         print(Severity::Unverified, format!("failed to compare the held files with their partitions: {why}"));
         Vec::new()
     });
+    // A restore also refuses what this user may not read, and that is no damage.
+    let (severity, count) = match summary.unverified {
+        0 => (Severity::Damaged, &mut summary.damaged),
+        _ => (Severity::Unverified, &mut summary.unverified),
+    };
     for fault in dirs.iter().flat_map(|dir| completeness::faults(dir)).chain(conflicts) {
-        summary.damaged += 1;
-        print(Severity::Damaged, fault);
+        *count += 1;
+        print(severity, fault);
     }
     let written = written.and_then(|()| writeln!(out, "{}", conclusion(&summary)));
     match summary {

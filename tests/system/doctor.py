@@ -50,6 +50,7 @@ class Case:
     has_checkpoint: bool = False
     # A fault that the doctor reports although the broker starts.
     fault: str | None = None
+    advice: str = ""
     options: tuple[str, ...] = ()
     variables: dict[str, str] = field(default_factory=dict)
 
@@ -82,6 +83,15 @@ CASES = {
     "stored key store": Case(TLS + "none.pem", earlier=TLS + "server-both.pem", during=STORE_KEYS),
     "stored key store, running broker": Case(TLS + "none.pem", earlier=TLS + "server-both.pem", during=STORE_KEYS,
                                              keeps_running=True, has_checkpoint=True),
+    "stored key store, restored without it": Case(
+        TLS + "server-both.pem", "renewed.pem", earlier=TLS + "server-both.pem",
+        during="cp {keys}/server-both.pem renewed.pem; " + STORE_KEYS.replace("{keys}/server-both.pem", "$PWD/renewed.pem"),
+        after="thalweg backup --log-dirs data --to backup; rm -r data renewed.pem; thalweg restore --from backup --log-dirs data"),
+    "certificate of another host": Case(TLS + "server-both.pem advertised.listeners=PLAINTEXT://127.0.0.1:{port},SSL://other.test:1",
+                                        advice="not for other.test"),
+    "ACLs without their authorizer": Case(
+        "", "authorizer.class.name", earlier="authorizer.class.name=kafka.security.authorizer.AclAuthorizer super.users=User:ANONYMOUS",
+        during="thalweg acls --bootstrap-server 127.0.0.1:{port} --add --allow-principal User:a --operation Read --topic t"),
     "Kerberos": Case(SASL + "GSSAPI", "GSSAPI"),
     "login module": Case(SASL + "PLAIN listener.name.sasl_plaintext.plain.sasl.jaas.config=broken", "sasl.jaas.config"),
     "missing key set": Case(SASL + BEARER + "file://{keys}/none.json", "none.json"),
@@ -103,6 +113,7 @@ CASES = {
     "other broker id, running broker": Case("broker.id=4", "broker.id=4", earlier="", keeps_running=True),
     "same directory twice": Case("log.dirs=data,link", "Duplicate", after="mkdir data; ln -s data link"),
     "directory below a file": Case("log.dirs=server.properties/data", "server.properties/data"),
+    "unlisted directory": Case("log.dirs=two", "log.dirs lists fewer", earlier="log.dirs=data,two"),
     "unmounted disk": Case("log.dirs=data,two", "meta.properties", earlier="log.dirs=data,two", after="rm -r data; mkdir data"),
     "damaged identity": Case("", "meta.properties", earlier="", after="echo version=9 >data/meta.properties"),
     "damaged metadata": Case("", "00000.log", earlier="", after="truncate -s -1 data/__cluster_metadata-0/*0.log",
@@ -174,6 +185,7 @@ def compare(case: Case, home: Path, fill: Callable[[str], str]) -> None:
     has_fault = case.cause is not None or case.fault is not None
     expect("the doctor has the broker's verdict", doctor.returncode == int(has_fault), doctor.stdout + doctor.stderr)
     expect("the doctor names the fault", case.fault is None or case.fault in doctor.stdout, doctor.stdout)
+    expect("the doctor gives the advice", case.advice in doctor.stdout, doctor.stdout)
     if case.cause is not None:
         faults = [line for line in doctor.stdout.splitlines() if line.startswith("FAULT") and "would not start" in line]
         expect(f"both name {case.cause}", case.cause in said and case.cause in "".join(faults), said + doctor.stdout)

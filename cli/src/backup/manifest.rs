@@ -112,6 +112,15 @@ impl Manifest {
         self.partitions.keys().any(|name| topic_of(name) == topic)
     }
 
+    /// Whether the partition in `dir` has each transaction index that is listed for it, in its size.
+    pub fn has_transaction_indexes(&self, dir: &Path) -> bool {
+        let is_index =
+            |name| SegmentFile::parse(name).is_some_and(|it| it.kind == SegmentFileKind::TransactionIndex);
+        let is_whole = |name, bytes| dir.join(name).metadata().is_ok_and(|file| file.len() == bytes);
+        let sizes = dir.file_name().and_then(|name| self.partitions.get(name.to_str()?));
+        sizes.is_some_and(|sizes| sizes.iter().all(|(name, bytes)| !is_index(name) || is_whole(name, *bytes)))
+    }
+
     /// Reads the manifest of `dir`. None if it has none.
     pub fn read(dir: &Path) -> Result<Option<Manifest>> {
         let path = dir.join(MANIFEST_NAME);

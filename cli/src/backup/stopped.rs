@@ -183,7 +183,7 @@ impl Reader {
             // As in Kafka, a segment's transaction index counts as complete if its offset index exists.
             _ => segments.iter().all(|(base, _)| FileKind::Index.path(dir, *base).exists()),
         };
-        if !has_all_aborted {
+        if !has_all_aborted && !has_listed_transaction_indexes(dir)? {
             return Err(needs_start("index files are missing"));
         }
         let producer_snapshot = match files::read(&FileKind::Snapshot.path(dir, log_end))? {
@@ -261,6 +261,13 @@ impl Checkpoints {
             names,
         })
     }
+}
+
+/// Whether the partition in `dir` is that of a backup whose manifest shows that no transaction index is missing.
+fn has_listed_transaction_indexes(dir: &Path) -> Result<bool> {
+    let backup = dir.parent().unwrap_or(dir);
+    Ok(!log_dir::is_used(backup)?
+        && Manifest::read(backup)?.is_some_and(|it| it.has_transaction_indexes(dir)))
 }
 
 /// The base offset and the size of the segments that are not empty.

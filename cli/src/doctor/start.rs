@@ -4,13 +4,15 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 
-use thalweg_config::Listener;
+use thalweg_config::{BrokerConfig, Listener};
 use thalweg_control_planes::CONTROL_PLANES;
 use thalweg_lifecycle::StopRequest;
+use thalweg_metadata::MetadataImage;
 use thalweg_startup::{Configuration, DryRun, dry_run, retention};
 
 use super::Finding::{self, Advice, Fault, Good, Unknown};
 use super::{certificates, etcd, stored_listeners};
+use crate::backup::standalone::stopped_metadata;
 use crate::bounds::DOCTOR_CLUSTER_WAIT;
 use crate::finding::listed;
 use crate::member_disks;
@@ -44,13 +46,19 @@ pub(super) fn check(configuration: &Configuration, asks_cluster: bool) -> Vec<Fi
         config.cluster.etcd_in_use().is_some() && outcome.as_ref().is_ok_and(|start| start.is_running);
     let has_asked_as_member = outcome.as_ref().is_ok_and(|start| start.is_member) && !stop.is_requested();
     let mut stored = outcome.as_ref().ok().and_then(|start| start.stored.clone());
-    let applied = match has_asked_as_member.then(|| stored_listeners::read(config)) {
-        Some(Ok(settings)) => stored_listeners::apply(config, stored.insert(settings)),
+    // A start reads the metadata of restored directories only after recovery, so the dry run has not seen it.
+    let is_stopped_standalone = outcome.as_ref().is_ok_and(|start| !start.is_member && !start.is_running);
+    let image = is_stopped_standalone.then(|| stopped_metadata(&config.log_dirs)).flatten();
+    let settings = has_asked_as_member.then(|| stored_listeners::read(config));
+    let applied = match settings.or_else(|| Some(Ok(image.as_ref()?.config.stored()))) {
+        Some(Ok(settings)) => stored_listeners::apply(config, stored.insert(settings), has_asked_as_member),
         Some(Err(error)) => Err(Unknown(format!("the stored listener settings were not checked: {error}"))),
         None => Ok(None),
     };
+    let unenforced =
+        outcome.as_ref().ok().zip(image).and_then(|(start, image)| check_acls(start, config, &image));
     let mut findings = match outcome {
-        Ok(_) if matches!(applied, Err(Fault(_))) => Vec::new(),
+        Ok(_) if matches!(applied, Err(Fault(_))) || matches!(unenforced, Some(Fault(_))) => Vec::new(),
         Ok(start) => accepted(&start),
         Err(error) => vec![match configuration.origins.mentioned_in(&error.to_string()) {
             Some(variables) => refusal(format!("{error} (see {variables})")),
@@ -61,6 +69,7 @@ pub(super) fn check(configuration: &Configuration, asks_cluster: bool) -> Vec<Fi
         Ok(applied) => certificates::of_listeners(applied.as_ref().unwrap_or(config)),
         Err(finding) => vec![finding],
     });
+    findings.extend(unenforced);
     if let Some(stored) = stored {
         let broker = config.broker_id.map_or("ID".to_owned(), |id| id.to_string());
         let config = config.with_stored_dynamic(stored, |_, _| {});
@@ -96,6 +105,13 @@ pub(super) fn check(configuration: &Configuration, asks_cluster: bool) -> Vec<Fi
         )));
     }
     findings
+}
+
+fn check_acls(start: &DryRun, config: &BrokerConfig, image: &MetadataImage) -> Option<Finding> {
+    const OPEN: &str = "ACLs are stored, but authorizer.class.name is not set, so every client could do everything. Set it, or set it \
+                        to an empty value if that is intended";
+    let is_open = config.omits_authorizer() && image.acls().iter().next().is_some();
+    is_open.then(|| if start.expects_authorizer { refusal(OPEN) } else { Advice(OPEN.to_owned()) })
 }
 
 fn accepted(start: &DryRun) -> Vec<Finding> {

@@ -1,4 +1,4 @@
-//! Checks the listener settings that etcd or ZooKeeper stores for a broker, such as a key store that `kafka-configs.sh` has replaced.
+//! Checks the listener settings that are stored for a broker, such as a key store that `kafka-configs.sh` has replaced.
 
 use thalweg_config::{BrokerConfig, DynamicConfig, StoredListeners};
 use thalweg_controller::tools::{ConfigSession, ConfigSessionError};
@@ -12,19 +12,26 @@ use crate::bounds::DOCTOR_CLUSTER_WAIT;
 use crate::member_disks::member;
 
 /// The configuration with which the listeners would start. None if nothing overrides the file.
-pub(super) fn apply(file: &BrokerConfig, stored: &DynamicConfig) -> Result<Option<BrokerConfig>, Finding> {
+pub(super) fn apply(
+    file: &BrokerConfig,
+    stored: &DynamicConfig,
+    is_member: bool,
+) -> Result<Option<BrokerConfig>, Finding> {
     let stored = StoredListeners::of(file, stored);
     if stored.is_empty() || !file.applies_stored_listeners {
         return Ok(None);
     }
+    let otherwise = match is_member {
+        true => "change them with `kafka-configs.sh --etcd-config` or `--zookeeper`",
+        false => "start with dynamic.listener.config.enable=false, and change them with `kafka-configs.sh`",
+    };
     let refused = |error: String| {
         refusal(format!(
-            "the listener settings that are stored for it cannot be applied: {error}. Restore the files that they name, or change \
-             them with `kafka-configs.sh --etcd-config` or `--zookeeper`"
+            "the listener settings that are stored for it cannot be applied: {error}. Restore the files that they name, or {otherwise}"
         ))
     };
     let config = stored.resolve(file).map_err(|error| refused(error.to_string()))?;
-    Setup::build(file, stored, true, None).map_err(|error| refused(error.to_string()))?;
+    Setup::build(file, stored, is_member, None).map_err(|error| refused(error.to_string()))?;
     Ok(Some(config))
 }
 

@@ -29,7 +29,13 @@ struct Plan {
 pub(super) fn run(options: &Parsed, config: &BrokerConfig, out: &mut dyn Write) -> Result<(), Failure> {
     let version = version::find(options.value("release-version")?, options.values("feature"))?;
     let (mut plan, dirs) = (Plan::of(options, config)?, node::directories(config));
-    let empty = unformatted(&dirs, &plan.identity, options.has("ignore-formatted"))?;
+    let empty = unformatted(&dirs, &plan.identity, options.has("ignore-formatted")).inspect_err(|_| {
+        if !plan.users.is_empty() {
+            tell!(
+                "To add a user to a broker that has already run, stop it, and use kafka-storage.sh set-scram."
+            );
+        }
+    })?;
     empty.iter().try_for_each(|dir| check_no_users(dir))?;
     // Do not add users if some directories are already formatted: a broker that has run may have revoked them since.
     if !plan.users.is_empty() && empty.len() < dirs.len() {

@@ -282,7 +282,7 @@ class Backup(Case):
         self.backup(server, "--ignore-damage", refusal="written with damage", status=rig.DAMAGE_REMAINS)
         self.backup(server, refusal="damaged batch at byte 0")
         self.restore(self.server("new"), refusal="damaged batch")
-        self.restore(self.server("new"), "--ignore-damage")
+        self.restore(self.server("new"), "--ignore-damage", refusal="Restored with damage", status=rig.DAMAGE_REMAINS)
 
     def test_a_members_backup_serves_only_to_salvage_records(self):
         zookeeper = ZooKeeper(self.home, free_port())

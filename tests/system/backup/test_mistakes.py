@@ -109,6 +109,30 @@ class Mistakes(Case):
         shutil.rmtree(kafka.directory / "orders-0")
         self.restore(kafka)
 
+    def test_a_backup_with_damaged_metadata_gives_only_its_topics(self):
+        (log,) = self.to.glob("__cluster_metadata-0/*.log")
+        whole = log.read_bytes()
+        for damaged in (whole[:-5], whole[:-5] + bytes([whole[-5] ^ 255]) + whole[-4:]):
+            log.write_bytes(damaged)
+            before = rig.contents(self.data)
+            self.restore(self.broker, "--overwrite", "--ignore-damage", refusal="with --topic and --ignore-damage")
+            self.assertEqual(rig.contents(self.data), before)
+            self.restore(self.broker, "--overwrite", "--ignore-damage", "--topic", "orders", refusal="Restored with damage",
+                         status=rig.DAMAGE_REMAINS)
+            self.broker.start()
+            self.assertEqual(rig.consume(self.bootstrap, "orders"), [self.values])
+            self.broker.stop()
+
+    def test_a_restore_that_leaves_out_a_partition_says_so_in_its_status(self):
+        shutil.rmtree(self.to / "orders-0")
+        self.restore(self.broker, "--overwrite", "--ignore-damage", refusal="Restored with damage", status=rig.DAMAGE_REMAINS)
+
+    def test_a_backup_without_an_offset_index_keeps_the_records_of_its_partition(self):
+        min(self.to.glob("orders-0/*.index")).unlink()
+        self.restore(self.broker, "--overwrite", "--ignore-damage", refusal="Restored with damage", status=rig.DAMAGE_REMAINS)
+        self.broker.start()
+        self.assertEqual(rig.consume(self.bootstrap, "orders"), [self.values])
+
     def test_mistaken_options_change_nothing(self):
         before = rig.contents(self.data)
         self.restore(self.broker, "--overwrite=false", refusal="--overwrite takes no value", status=rig.USAGE)

@@ -169,6 +169,16 @@ class Restore(Case):
         file.write_text(f"log.dirs={self.home}/fresh\nauthorizer.class.name=\n")
         self.tool("restore", "--config", file, "--from", self.to)
 
+    def test_restored_acls_stop_a_broker_whose_file_omits_the_authorizer(self):
+        self.admin("acls", "--add", "--allow-principal", "User:alice", "--operation", "Read", "--topic", "orders")
+        self.backup(self.broker)
+        fresh = self.server("fresh")
+        self.restore(fresh)
+        file = self.home / "fresh.properties"
+        file.write_text(f"log.dirs={self.home}/fresh\n")
+        self.tool("doctor", "--config", file, refusal="would not start: ACLs are stored")
+        self.assert_refuses_to_start(fresh, "event=secured_data_refused")
+
     def test_a_topic_comes_back_with_its_settings_and_offsets_beside_the_others(self):
         self.open_transaction()
         self.backup(self.broker)

@@ -2,7 +2,7 @@
 //! was revoked since the backup is valid again. The changes are appended to the restored metadata log as one batch.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use thalweg_config::{BrokerConfig, is_listener_setting};
 use thalweg_engine_core::format::metadata_record::{
@@ -28,13 +28,28 @@ pub(super) struct Changes {
     pub report: Option<String>,
 }
 
-/// Refuses a backup with ACLs for a broker that would not enforce them, unless its configuration says that it has no authorizer.
-pub(super) fn check_authorizer(source: &Source, config: &BrokerConfig) -> Result<()> {
+/// Whether the backup in `from`, which is to be restored as a whole, has ACLs.
+///
+/// # Errors
+/// If its metadata log cannot be read. The broker would not start, or would lack its ACLs, its users and its topics' retention.
+pub(super) fn has_acls(source: &Source, from: &Path) -> Result<bool> {
     let log = source.partitions.iter().find(|partition| partition.cut.topic == METADATA_TOPIC);
-    // A damaged metadata log is reported when it is copied.
-    let has_acls =
-        || batches::metadata(log, &source.identity).is_ok_and(|image| image.acls().iter().next().is_some());
-    if !config.omits_authorizer() || !has_acls() {
+    match batches::metadata(log, &source.identity) {
+        Ok(image) if log.is_some() || !source.has_metadata => Ok(image.acls().iter().next().is_some()),
+        _ => {
+            source.offline.iter().for_each(|what| tell!("Cannot copy {what}"));
+            Err(Failure::message(format!(
+                "The metadata log in {} cannot be read, so nothing was changed. Restore another backup. To salvage the records of \
+                 this one, restore its topics with --topic and --ignore-damage. They keep all records until you set their retention.",
+                from.display()
+            )))
+        }
+    }
+}
+
+/// Refuses ACLs for a broker that would not enforce them, unless its configuration says that it has no authorizer.
+pub(super) fn check_authorizer(config: &BrokerConfig) -> Result<()> {
+    if !config.omits_authorizer() {
         return Ok(());
     }
     Err(Failure::message(
@@ -60,10 +75,8 @@ pub(super) fn changes(
         return Ok(Changes { batch, report: None });
     }
     let log = source.partitions.iter().find(|partition| partition.cut.topic == METADATA_TOPIC);
-    // A damaged metadata log is reported when it is copied.
-    let (Some(log), Ok(backup)) = (log, batches::metadata(log, &source.identity)) else {
-        return Ok(Changes::default());
-    };
+    let Some(log) = log else { return Ok(Changes::default()) };
+    let backup = batches::metadata(Some(log), &source.identity)?;
     let present = present_log(&target.dirs, source);
     let present = present.and_then(|log| Some((batches::metadata(Some(&log), &source.identity).ok()?, log)));
     let descent = match Version::read(&target.dirs).map(|present| present.lineage.descent_from(version)) {

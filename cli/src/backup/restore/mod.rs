@@ -22,6 +22,7 @@ use std::path::{Path, PathBuf};
 
 use thalweg_engine_core::format::{epoch_checkpoint, meta_properties};
 use thalweg_engine_core::handover::{ENGINE_MARK_NAME, MULTIPLE_DIRS_MARK_NAME};
+use thalweg_lifecycle::AUTHORIZER_MARK_NAME;
 use thalweg_lifecycle::backup::{TopicDefaults, check_startable, topic_defaults};
 use thalweg_metadata::{METADATA_TOPIC, REMOTE_LOG_METADATA_TOPIC};
 
@@ -31,6 +32,7 @@ use super::files::{self, Access};
 use super::lineage::Lineage;
 use super::manifest::{Manifest, is_internal};
 use super::source::{Partition, Source};
+use super::status::Status;
 use super::{
     CONFIG, IGNORE_DAMAGE, LOG_DIRS, Result, THROTTLE, accept_offline, batches, broker_config, contents,
     copier, deleted, library, log_dir, named_log_dirs, paths, status,
@@ -147,7 +149,9 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
             listed(&Vec::from_iter(&manifest.deleted_topics))
         )));
     }
+    let has_acls = topics.is_empty() && access::has_acls(&source, &from)?;
     accept_offline(&source, options)?;
+    let is_partial = !source.offline.is_empty();
     if source.is_member && topics.is_empty() {
         return Err(Failure::message(format!(
             "{} is the backup of a cluster member. It has no metadata, and its outdated replicas could replace newer ones. To bring \
@@ -178,7 +182,7 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
     let defaults = config.as_ref().map(topic_defaults).unwrap_or_default();
     let mut reports = retention::check(&source, &topics, config.as_ref())?;
     let what = if is_whole {
-        config.as_ref().map_or(Ok(()), |config| access::check_authorizer(&source, config))?;
+        config.as_ref().filter(|_| has_acls).map_or(Ok(()), access::check_authorizer)?;
         report_other_defaults(&source.topic_defaults, &defaults);
         let changes = match options.has("restore-access") {
             true => access::Changes::default(),
@@ -193,7 +197,8 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
         reports.extend(changes.report);
         let identity_access = Access::at(&library::reference_file(&from))?;
         let access_changes = (!options.has("restore-access")).then_some(&changes.batch[..]);
-        restore_all(source, access_changes, &mut target, identity_access, &mut copier)?
+        let expects_authorizer = has_acls || dirs.iter().any(|dir| dir.join(AUTHORIZER_MARK_NAME).exists());
+        restore_all(source, access_changes, expects_authorizer, &mut target, identity_access, &mut copier)?
     } else {
         topics::restore(
             source,
@@ -211,7 +216,13 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
     tell!(
         "New records will get the offsets of any that were written after the backup. Restart the clients of the restored topics."
     );
-    Ok(writeln!(out, "Restore complete: {what}, as of {:.0}", manifest.version().taken)?)
+    let summary = format!("{what}, as of {:.0}", manifest.version().taken);
+    if is_partial || copier.has_copied_damage() {
+        return Err(Status::DamageRemains.because(format!(
+            "Restored with damage: {summary}. The messages above name it. A partition that could not be copied is missing or empty."
+        )));
+    }
+    Ok(writeln!(out, "Restore complete: {summary}")?)
 }
 
 fn cancel(options: &Parsed, out: &mut dyn Write) -> Result<()> {
@@ -293,6 +304,7 @@ fn read_backup(from: &Path, is_wanted: impl Fn(&str) -> bool) -> Result<(Source,
 fn restore_all(
     mut source: Source,
     access_changes: Option<&[u8]>,
+    expects_authorizer: bool,
     target: &mut Target,
     identity_access: Access,
     copier: &mut Copier,
@@ -326,8 +338,11 @@ fn restore_all(
     target.move_aside(&existing)?;
     target.move_in(&staged, |_| false)?;
     let access = identity_access.owned_like(target.access).writable();
-    let marks =
-        [(source.keeps_deleted_topics, ENGINE_MARK_NAME), (target.dirs.len() > 1, MULTIPLE_DIRS_MARK_NAME)];
+    let marks = [
+        (source.keeps_deleted_topics, ENGINE_MARK_NAME),
+        (target.dirs.len() > 1, MULTIPLE_DIRS_MARK_NAME),
+        (expects_authorizer, AUTHORIZER_MARK_NAME),
+    ];
     for dir in &target.dirs {
         if !is_library {
             access

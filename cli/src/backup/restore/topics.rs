@@ -68,7 +68,9 @@ pub(super) fn restore(
     let (mut restored, internal): (Vec<_>, Vec<_>) =
         source.partitions.into_iter().partition(|it| topics.contains(&it.cut.topic));
     let of_topic = |name: &'static str| internal.iter().filter(move |partition| partition.cut.topic == name);
-    let origin = batches::metadata(of_topic(METADATA_TOPIC).next(), &source.identity)?;
+    // A damaged metadata log has been reported, and accepted with --ignore-damage. The topics are then adopted.
+    let origin = batches::metadata(of_topic(METADATA_TOPIC).next(), &source.identity)
+        .or_else(|_reported| batches::metadata(None, &source.identity))?;
     let committing = transactions::committing(&internal)?;
     restored.iter_mut().try_for_each(|partition| transactions::end_open(partition, &committing, now_ms))?;
     // The keys of the objects have the old topic id.

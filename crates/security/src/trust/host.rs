@@ -9,6 +9,17 @@ use super::Untrusted;
 use super::certificate::Certificate;
 use super::name::quoted;
 
+/// Checks a server's own certificate as a client that connects to `host` would. What cannot be parsed is left to other checks.
+///
+/// # Errors
+/// [`Untrusted::OtherHost`].
+pub fn check_host(der: &[u8], host: &str) -> Result<(), Untrusted> {
+    match (Certificate::parse(der), ServerName::try_from(host)) {
+        (Ok(certificate), Ok(host)) => check(&certificate, &host, false),
+        _ => Ok(()),
+    }
+}
+
 /// Checks the host name. An IP address must be among the alternative names. The common name is used only if
 /// those include no DNS name. `is_public` means that the certificate is from a public CA, whose wildcards
 /// must not cover a top-level domain.

@@ -25,6 +25,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, OtherError};
 
 use self::certificate::Certificate;
+pub use self::host::check_host;
 pub use self::name::KEYWORDS;
 use self::name::Name;
 use crate::keystore::{self, Store, StoreError};
