@@ -47,7 +47,8 @@ pub(crate) fn load(options: &Parsed) -> Result<Configuration, Failure> {
 /// The log directories of a broker whose settings, such as those in `file`, name none.
 ///
 /// # Errors
-/// If the broker's data is in a former default. If root runs the tool, and nothing shows that the broker is root's too. The default is in the home of the broker's user.
+/// If the broker's data is in a former default, or if root runs the tool, and nothing shows that the broker is root's too: the default
+/// is in the home of the broker's user.
 pub(crate) fn default_log_dirs(file: Option<&Path>) -> Result<Vec<PathBuf>, Failure> {
     let dir = default_log_dir();
     check_default_has_data(&dir).map_err(|error| Failure::message(format!("{error}.")))?;

@@ -69,8 +69,8 @@ pub enum DefaultDirError {
     )]
     Moved { found: PathBuf, named: PathBuf },
     #[error(
-        "log.dir names {named}, which has no data, while {found} holds a broker's data. The sample file of Thalweg 0.4.0 and \
-         Kafka's override log.dir with that directory. Add the line log.dirs={found} or log.dirs={named} to server.properties"
+        "log.dir names {named}, which has no data, while {found} holds a broker's data. The sample files of Kafka and of \
+         Thalweg 0.4.0 override log.dir with that directory. Add the line log.dirs={found} or log.dirs={named} to server.properties"
     )]
     Overridden { found: PathBuf, named: PathBuf },
     #[error(

@@ -12,6 +12,7 @@ use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
 use thalweg_engine_core::format::meta_properties::{self, MetaProperties};
 use thalweg_engine_core::handover::ENGINE_MARK_NAME;
+use thalweg_lifecycle::AUTHORIZER_MARK_NAME;
 use thalweg_lifecycle::backup::{
     INCOMPLETE_NAME, MANIFEST_NAME, MEMBER_MARK_NAME, PartitionCut, TopicDefaults,
 };
@@ -123,7 +124,12 @@ impl Destination {
                 &meta_properties::encode(&source.identity),
             )?;
         }
-        let marks = [(source.is_member, MEMBER_MARK_NAME), (source.keeps_deleted_topics, ENGINE_MARK_NAME)];
+        let has_authorizer = source.log_dirs.iter().any(|dir| dir.join(AUTHORIZER_MARK_NAME).exists());
+        let marks = [
+            (source.is_member, MEMBER_MARK_NAME),
+            (source.keeps_deleted_topics, ENGINE_MARK_NAME),
+            (has_authorizer, AUTHORIZER_MARK_NAME),
+        ];
         for (_, name) in marks.into_iter().filter(|(is_set, _)| *is_set) {
             access.write(&staging.join(name), &[])?;
         }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use thalweg_engine_core::checkpoint::{self, BASE_NAME};
 use thalweg_engine_core::format::epoch_checkpoint;
 use thalweg_metadata::internal_topic::OFFSETS_TOPIC;
-use thalweg_metadata::{METADATA_LOG, METADATA_TOPIC, MetadataImage, TRANSACTIONS_TOPIC};
+use thalweg_metadata::{METADATA_TOPIC, MetadataImage, TRANSACTIONS_TOPIC};
 
 use super::log_dir::{self, LogDirs};
 use super::source::{Partition, Source};
@@ -55,11 +55,8 @@ pub(crate) fn is_in(dirs: &[PathBuf]) -> bool {
 
 /// The metadata of a standalone broker that has shut down cleanly or was restored. None for any other, and if it cannot be read.
 pub(crate) fn stopped_metadata(dirs: &[PathBuf]) -> Option<MetadataImage> {
-    let path = dirs.iter().map(|dir| dir.join(METADATA_LOG)).find(|log| log.is_dir())?;
-    let dir = path.parent()?;
-    log_dir::check_clean(dir, "").ok()?;
-    let log = stopped::Reader::new(dirs).ok()?.open(METADATA_TOPIC, 0, &path).ok()?;
-    batches::metadata(Some(&log), &log_dir::identity(dir).ok()??).ok()
+    let (log, identity) = stopped::metadata_log(dirs)?;
+    batches::metadata(Some(&log), &identity).ok()
 }
 
 pub(super) fn read(dirs: &LogDirs, is_standalone: bool) -> Result<StoredBroker> {

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use thalweg_engine_core::checkpoint::{self, Checkpoint};
 use thalweg_engine_core::format::index::OffsetIndexView;
+use thalweg_engine_core::format::meta_properties::MetaProperties;
 use thalweg_engine_core::format::names::{FileStage, SegmentFile, SegmentFileKind};
 use thalweg_engine_core::format::offset_checkpoint::{CLEANER_FILE_NAME, LOG_START_FILE_NAME};
 use thalweg_engine_core::format::{epoch_checkpoint, snapshot, topic_id, transaction_index};
@@ -89,6 +90,15 @@ pub(super) fn read(dirs: &LogDirs, is_wanted: impl Fn(&str) -> bool) -> Result<S
         topic_defaults: Manifest::read(&dirs.dirs[0])?.map(|it| it.topic_defaults).unwrap_or_default(),
         keeps_deleted_topics,
     })
+}
+
+/// The metadata log in `dirs`, and the identity of its directory. None unless that was shut down cleanly or restored, and can be read.
+pub(super) fn metadata_log(dirs: &[PathBuf]) -> Option<(Partition, MetaProperties)> {
+    let logs = log_dir::partitions(dirs).ok()?;
+    let path = logs.get(&(METADATA_TOPIC.to_owned(), 0))?;
+    let dir = path.parent()?;
+    log_dir::check_clean(dir, "").ok()?;
+    Some((Reader::new(dirs).ok()?.open(METADATA_TOPIC, 0, path).ok()?, log_dir::identity(dir).ok()??))
 }
 
 fn not_found((topic, index): (String, i32)) -> String {

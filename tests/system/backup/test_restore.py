@@ -178,6 +178,8 @@ class Restore(Case):
         file.write_text(f"log.dirs={self.home}/fresh\n")
         self.tool("doctor", "--config", file, refusal="would not start: ACLs are stored")
         self.assert_refuses_to_start(fresh, "event=secured_data_refused")
+        shutil.copytree(self.to, self.home / "copy")
+        self.assert_refuses_to_start(self.server("copy"), "event=secured_data_refused")
 
     def test_a_topic_comes_back_with_its_settings_and_offsets_beside_the_others(self):
         self.open_transaction()

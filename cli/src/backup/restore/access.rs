@@ -165,12 +165,8 @@ fn has_parted(own: &Partition, backup: &Partition) -> bool {
 
 /// The metadata log of the directories. None unless they were shut down cleanly by the backup's broker.
 fn present_log(dirs: &[PathBuf], source: &Source) -> Option<Partition> {
-    let logs = log_dir::partitions(dirs).ok()?;
-    let path = logs.get(&(METADATA_TOPIC.to_owned(), 0))?;
-    let dir = path.parent()?;
-    log_dir::check_clean(dir, "").ok()?;
-    log_dir::identity(dir).ok()?.filter(|identity| log_dir::is_same_broker(identity, &source.identity))?;
-    stopped::Reader::new(dirs).ok()?.open(METADATA_TOPIC, 0, path).ok()
+    let (log, identity) = stopped::metadata_log(dirs)?;
+    log_dir::is_same_broker(&identity, &source.identity).then_some(log)
 }
 
 /// A record, and its description without any secret.
