@@ -86,11 +86,13 @@ CASES = {
     "stored key store, restored without it": Case(
         TLS + "server-both.pem", "renewed.pem", earlier=TLS + "server-both.pem",
         during="cp {keys}/server-both.pem renewed.pem; " + STORE_KEYS.replace("{keys}/server-both.pem", "$PWD/renewed.pem"),
-        after="thalweg backup --log-dirs data --to backup; rm -r data renewed.pem; thalweg restore --from backup --log-dirs data"),
-    "certificate of another host": Case(TLS + "server-both.pem advertised.listeners=PLAINTEXT://127.0.0.1:{port},SSL://other.test:1",
-                                        advice="not for other.test"),
+        after="thalweg backup --log-dirs data --to copy; rm -r data renewed.pem; thalweg restore --from copy --log-dirs data"),
+    "certificate of another host": Case(
+        TLS + "server-both.pem advertised.listeners=PLAINTEXT://127.0.0.1:{port},SSL://other.test:1",
+        advice="not for other.test"),
     "ACLs without their authorizer": Case(
-        "", "authorizer.class.name", earlier="authorizer.class.name=kafka.security.authorizer.AclAuthorizer super.users=User:ANONYMOUS",
+        "", "authorizer.class.name",
+        earlier="authorizer.class.name=kafka.security.authorizer.AclAuthorizer super.users=User:ANONYMOUS",
         during="thalweg acls --bootstrap-server 127.0.0.1:{port} --add --allow-principal User:a --operation Read --topic t"),
     "Kerberos": Case(SASL + "GSSAPI", "GSSAPI"),
     "login module": Case(SASL + "PLAIN listener.name.sasl_plaintext.plain.sasl.jaas.config=broken", "sasl.jaas.config"),

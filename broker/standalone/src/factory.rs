@@ -74,7 +74,7 @@ impl ControlPlaneFactory for StandaloneFactory {
                 return Err(MetadataStartError::Degraded(unusable).into());
             }
             if let Some(unseen) = UnseenDir::of(identity) {
-                return Err(unseen.may_have_metadata().into());
+                return Err(MetadataStartError::from(unseen.may_have_metadata()).into());
             }
         }
         with_reactor(context.config.io_driver, async |io| {

@@ -76,5 +76,5 @@ pub(crate) async fn check(
     builder.apply_all(&findings.records).map_err(|error| MetadataStartError::Adopt(error.to_string()))?;
     elect_all(&mut builder, &found);
     while builder.resolve(TOPICS_PER_TURN) {}
-    unseen.check_logs(builder.image())
+    Ok(unseen.check_logs(builder.image())?)
 }

@@ -3,12 +3,10 @@
 //! any listener opens.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use thalweg_engine_core::format::metadata_record::MetadataRecord;
-use thalweg_engine_core::handover::MULTIPLE_DIRS_MARK_NAME;
 use thalweg_engine_core::id::{METADATA_TOPIC_ID, PartitionId, ShardId};
 use thalweg_engine_core::log::LogOptions;
 use thalweg_engine_core::reactor::ShardGone;
@@ -25,7 +23,7 @@ use crate::initial_users::{self, InitialUsersError};
 use crate::logs::{LogService, MeshShards};
 use crate::protection::UnprotectedError;
 use crate::source::{EmbeddedLog, SourceError};
-use crate::unseen_dir::UnseenDir;
+use crate::unseen_dir::{UnseenDir, UnseenDirError};
 
 pub(crate) type EmbeddedController = Controller<EmbeddedLog, MeshShards>;
 
@@ -41,16 +39,8 @@ pub enum MetadataStartError {
          those. Fix the errors logged above, and restart the broker"
     )]
     Degraded(usize),
-    #[error(
-        "{} has no meta.properties, other log.dirs have one, and {missing}. If it is a disk that is not mounted, \
-         mount it. If the directory is new or its data is lost, copy meta.properties into it from another log directory", dir.display()
-    )]
-    Unidentified { dir: PathBuf, missing: String },
-    #[error(
-        "this broker has had {count} log directories, log.dirs lists fewer, and {missing}. List all of them in log.dirs. If one is \
-         lost, and its partitions are to start empty, delete the file {MULTIPLE_DIRS_MARK_NAME} in each of the others"
-    )]
-    Unlisted { count: usize, missing: String },
+    #[error(transparent)]
+    Unseen(#[from] UnseenDirError),
     #[error(transparent)]
     Users(#[from] InitialUsersError),
     #[error(transparent)]
@@ -68,8 +58,8 @@ impl MetadataStartError {
                 Some("metadata_log_corrupt")
             }
             Self::Degraded(_) => Some("metadata_log_offline"),
-            Self::Unidentified { .. } => Some("log_dir_not_mounted"),
-            Self::Unlisted { .. } => Some("log_dir_not_listed"),
+            Self::Unseen(UnseenDirError::Unidentified { .. }) => Some("log_dir_not_mounted"),
+            Self::Unseen(UnseenDirError::Unlisted { .. }) => Some("log_dir_not_listed"),
             _ => None,
         }
     }
@@ -107,7 +97,7 @@ pub(crate) async fn start(
             return Err(MetadataStartError::Degraded(unusable));
         }
         if let Some(unseen) = unseen {
-            return Err(unseen.may_have_metadata());
+            return Err(unseen.may_have_metadata().into());
         }
     }
     let source = EmbeddedLog::open(&shard.io, &shard.storage, shard.config.metadata_snapshot_bytes).await?;

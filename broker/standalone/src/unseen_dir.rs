@@ -2,10 +2,24 @@
 
 use std::path::PathBuf;
 
+use thalweg_engine_core::handover::MULTIPLE_DIRS_MARK_NAME;
 use thalweg_lifecycle::Identity;
 use thalweg_metadata::MetadataImage;
 
-use crate::start::MetadataStartError;
+/// Why the broker does not start.
+#[derive(Debug, thiserror::Error)]
+pub enum UnseenDirError {
+    #[error(
+        "{} has no meta.properties, other log.dirs have one, and {missing}. If it is a disk that is not mounted, \
+         mount it. If the directory is new or its data is lost, copy meta.properties into it from another log directory", dir.display()
+    )]
+    Unidentified { dir: PathBuf, missing: String },
+    #[error(
+        "this broker has had {count} log directories, log.dirs lists fewer, and {missing}. List all of them in log.dirs. If one is \
+         lost, and its partitions are to start empty, delete the file {MULTIPLE_DIRS_MARK_NAME} in each of the others"
+    )]
+    Unlisted { count: usize, missing: String },
+}
 
 /// The sign of a log directory that the broker has had, and does not see now.
 pub(crate) enum UnseenDir {
@@ -22,22 +36,22 @@ impl UnseenDir {
     }
 
     /// The refusal of a start that has found no metadata log.
-    pub(crate) fn may_have_metadata(self) -> MetadataStartError {
+    pub(crate) fn may_have_metadata(self) -> UnseenDirError {
         self.may_have("the metadata log")
     }
 
     /// Refuses the start if a partition of the image has no log.
-    pub(crate) fn check_logs(self, image: &MetadataImage) -> Result<(), MetadataStartError> {
+    pub(crate) fn check_logs(self, image: &MetadataImage) -> Result<(), UnseenDirError> {
         let missing =
             image.topics().find_map(|topic| Some((&topic.name, topic.missing_logs(0).next()?.index)));
         missing.map_or(Ok(()), |(topic, index)| Err(self.may_have(&format!("partition {topic}-{index}"))))
     }
 
-    fn may_have(self, log: &str) -> MetadataStartError {
+    fn may_have(self, log: &str) -> UnseenDirError {
         let missing = format!("{log} was not found in any log directory");
         match self {
-            UnseenDir::Unidentified(dir) => MetadataStartError::Unidentified { dir, missing },
-            UnseenDir::Unlisted(count) => MetadataStartError::Unlisted { count, missing },
+            UnseenDir::Unidentified(dir) => UnseenDirError::Unidentified { dir, missing },
+            UnseenDir::Unlisted(count) => UnseenDirError::Unlisted { count, missing },
         }
     }
 }
