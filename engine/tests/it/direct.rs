@@ -238,7 +238,8 @@ fn appends_that_share_a_sync_survive_a_power_loss_at_any_moment() {
             server.runner.run_for(Duration::from_millis(100)).unwrap();
             journaled_bytes(&server, acked[0].0) - before >= LARGE
         };
-        assert!((0..30).any(|_| !uses_journal()), "they do not leave the journal");
+        // That takes 16 commits, a checkpoint and a flush. On the slowest disks, a single write or sync can take 1.5 s.
+        assert!((0..300).any(|_| !uses_journal()), "they do not leave the journal");
         server.runner.run_for(Duration::from_micros(prng.below(20_000))).unwrap();
         drop(server);
         let server = Server::start(&world.power_loss(), &options);
