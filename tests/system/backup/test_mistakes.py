@@ -110,7 +110,7 @@ class Mistakes(Case):
         self.restore(kafka)
 
     def test_a_backup_with_damaged_metadata_gives_only_its_topics(self):
-        (log,) = self.to.glob("__cluster_metadata-0/*.log")
+        log = min(self.to.glob("__cluster_metadata-0/*.log"))
         whole = log.read_bytes()
         for damaged in (whole[:-5], whole[:-5] + bytes([whole[-5] ^ 255]) + whole[-4:]):
             log.write_bytes(damaged)

@@ -8,11 +8,12 @@ from confluent_kafka import KafkaException, Producer
 from system.backup import rig
 from system.backup.rig import Case
 
+SECURITY = {"authorizer.class.name": "kafka.security.authorizer.AclAuthorizer", "super.users": "User:ANONYMOUS"}
+
 
 class Restore(Case):
     def setUp(self):
-        security = {"authorizer.class.name": "kafka.security.authorizer.AclAuthorizer", "super.users": "User:ANONYMOUS"}
-        self.broker = self.started("one", "two", settings=security)
+        self.broker = self.started("one", "two", settings=SECURITY)
         self.bootstrap = self.broker.bootstrap
         rig.create(self.bootstrap, "orders", 2, {"segment.bytes": 100_000, "max.message.bytes": 54321})
         rig.create(self.bootstrap, "other")
@@ -153,7 +154,7 @@ class Restore(Case):
         self.broker.start()
         self.admin("acls", "--remove", "--force", *alice)
         self.backup(self.broker)
-        spare = self.started("spare-one", "spare-two")
+        spare = self.started("spare-one", "spare-two", settings=SECURITY)
         rig.create(spare.bootstrap, "drill", 8)
         spare.stop()
         self.restore(spare, "--overwrite", refusal="either may be newer")
