@@ -1,16 +1,17 @@
 //! Cross-shard calls that may wait for a long time, for example for followers.
 //!
-//! An ordinary call holds one of the mesh credits that all requests share until it returns. A detached call holds only a ticket: its
-//! start and its completion are two short calls, and in between it is a task on the target.
+//! An ordinary call holds one of the mesh credits that all requests share until it returns. A detached call needs one only to start.
+//! It is then a task on the target, which wakes the caller directly when it ends.
 
 use std::future::Future;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use thalweg_engine_core::id::ShardId;
 use thalweg_engine_core::reactor::ShardGone;
+use thalweg_engine_core::reactor::sync::Signal;
 
-use crate::shard::{Shard, Sharded};
+use crate::shard::Sharded;
 
 /// Runs `work` with the instance of `service` on `target` and returns its output. On another shard the work runs to its end even if
 /// the caller is dropped. `work` itself is called in order with the caller's other calls to `target`; its future is polled later.
@@ -25,29 +26,40 @@ pub async fn detached_call_on<S: Sharded, R: Send + 'static, Fut: Future<Output 
     if target == service.id {
         return Ok(work(Rc::clone(service)).await);
     }
-    let ticket = service.detached_calls.ticket();
-    let (origin, number, output) = (service.id, ticket.number, Arc::new(Mutex::new(None)));
-    let result = Arc::clone(&output);
+    let outcome = Arc::new(Outcome { output: Mutex::new(None), has_ended: Signal::default() });
+    let running = Running(Arc::clone(&outcome));
     let start = move |there: Rc<S>| async move {
-        let (here, work) = (Rc::clone(&there), work(Rc::clone(&there)));
-        let task = async move {
-            let done = work.await;
-            *result.lock().unwrap_or_else(PoisonError::into_inner) = Some(done);
-            notify(&here, origin, number).await;
-        };
-        there.io.spawn("detached call", task).detach();
+        let work = work(Rc::clone(&there));
+        there.io.spawn("detached call", async move { running.finish(work.await) }).detach();
     };
     service.call_service(target, start).await?;
-    ticket.completed.wait().await;
-    let done = output.lock().unwrap_or_else(PoisonError::into_inner).take();
-    done.ok_or(ShardGone)
+    outcome.has_ended.wait().await;
+    outcome.output().take().ok_or(ShardGone)
 }
 
-async fn notify(shard: &Shard, origin: ShardId, number: u64) {
-    let notified = shard.mesh().call(origin, move |there| async move {
-        there.detached_calls.complete(number);
-    });
-    if notified.await.is_err() {
-        tracing::debug!(?origin, "Dropped the result of a cross-shard call: the calling shard has shut down");
+/// What the caller and the task share.
+struct Outcome<R> {
+    output: Mutex<Option<R>>,
+    has_ended: Signal,
+}
+
+impl<R> Outcome<R> {
+    fn output(&self) -> MutexGuard<'_, Option<R>> {
+        self.output.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Wakes the caller when it is dropped. That is without an output if the target has shut down first.
+struct Running<R>(Arc<Outcome<R>>);
+
+impl<R> Running<R> {
+    fn finish(self, output: R) {
+        *self.0.output() = Some(output);
+    }
+}
+
+impl<R> Drop for Running<R> {
+    fn drop(&mut self) {
+        self.0.has_ended.raise();
     }
 }

@@ -30,7 +30,6 @@ mod shard;
 pub mod testing;
 #[cfg(test)]
 mod tests;
-mod ticket;
 mod turns;
 
 use thalweg_workspace_hack as _;

@@ -14,8 +14,6 @@ use thalweg_engine_core::reactor::{Io, Mesh, MeshEnd, ShardGone};
 use thalweg_engine_core::runtime::ShardContext;
 use thalweg_engine_core::storage::Storage;
 
-use crate::ticket::DetachedCalls;
-
 /// The shard that runs the broker's singletons: the control plane and the listeners.
 pub const CONTROLLER_SHARD: ShardId = ShardId(0);
 
@@ -35,15 +33,13 @@ pub struct Shard {
     mesh: OnceCell<Mesh<Shard>>,
     /// The registered services. There are about a dozen, so a linear scan is faster than hashing.
     services: RefCell<Vec<(TypeId, Weak<dyn Any>)>>,
-    pub(crate) detached_calls: DetachedCalls,
 }
 
 impl Shard {
     /// A shard that still has to be [attached](Self::attach) to the mesh.
     pub fn new(context: ShardContext) -> Shard {
         let ShardContext { id, shards, io, storage } = context;
-        let (mesh, services, detached_calls) = Default::default();
-        Shard { id, shards, io, storage, mesh, services, detached_calls }
+        Shard { id, shards, io, storage, mesh: OnceCell::new(), services: RefCell::default() }
     }
 
     /// Completes the shard. This is a second step because the mesh needs the shard as the target of its calls.

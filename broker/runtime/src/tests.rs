@@ -110,3 +110,20 @@ fn a_shard_does_not_keep_its_services_alive_and_a_call_to_a_dropped_one_fails() 
     runner.run(0, LIMIT, calls).unwrap();
     shards.iter().for_each(|shard| shard.io.shutdown());
 }
+
+#[test]
+fn a_detached_call_takes_one_cross_shard_call_and_fails_if_its_target_stops_meanwhile() {
+    let (runner, shards) = two_shards();
+    let services = register::<1>(&shards);
+    let after = |delay| {
+        let caller = Rc::clone(&services[0]);
+        async move { detached_call_on(&caller, ShardId(1), move |there| there.io.sleep(delay)).await }
+    };
+    assert_eq!(runner.run(0, LIMIT, after(LIMIT / 10)).unwrap(), Ok(()));
+    assert_eq!(Vec::from_iter(shards.iter().map(|shard| shard.mesh().sent_calls())), [1, 0]);
+    let pending = shards[0].io.spawn("caller", after(10 * LIMIT));
+    runner.run_for(LIMIT / 10).unwrap();
+    shards[1].io.shutdown();
+    assert_eq!(runner.run(0, LIMIT, pending).unwrap(), Err(ShardGone));
+    shards[0].io.shutdown();
+}
