@@ -1,22 +1,21 @@
 //! One ShareFetch, on the shard of its connection.
 //!
 //! ```text
-//! probe (all owning shards at once) -> acquire (one partition after the other, while records are wanted) -> or wait, and again
+//! probe (all owning shards at once) -> acquire (one shard after the other, while records are wanted) -> or wait, and again
 //! ```
 //!
 //! The handler drives these steps, because it reserves the memory of the response between them.
 
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use kafka_protocol::error::ResponseError;
 use thalweg_engine_core::id::PartitionId;
-use thalweg_engine_core::reactor::sync::Notify;
-use thalweg_runtime::{long_call_on, scatter};
+use thalweg_runtime::{by_shard, long_call_on, scatter};
 
 use super::SharePartitions;
 use super::read::{Budget, Delivery, Probe, Probed};
-use super::waiter::FetchId;
+use super::waiter::Wait;
 use crate::failure::Failure;
 use crate::session::Session;
 use crate::window::{Acquired, Demand};
@@ -43,12 +42,12 @@ pub struct ShareFetch {
     limits: FetchLimits,
     partitions: Vec<(PartitionId, Status)>,
     has_probed: bool,
-    /// The id and wake-up signal of the fetch. Set once the fetch has to wait.
-    wake_up: Option<(FetchId, Rc<Notify>)>,
+    /// Set once the fetch has to wait.
+    wait: Option<Arc<Wait>>,
 }
 
 impl ShareFetch {
-    /// A fetch from `partitions`, of which the earlier ones have priority.
+    /// A fetch from `partitions`, of which the first has priority. The others follow shard by shard.
     pub fn new(
         service: &Rc<SharePartitions>,
         session: &Arc<Session>,
@@ -57,7 +56,7 @@ impl ShareFetch {
     ) -> ShareFetch {
         let partitions = partitions.into_iter().map(|id| (id, Status::Probed(Probed::Blocked))).collect();
         let (service, session) = (Rc::clone(service), Arc::clone(session));
-        ShareFetch { service, session, limits, partitions, has_probed: false, wake_up: None }
+        ShareFetch { service, session, limits, partitions, has_probed: false, wait: None }
     }
 
     /// Checks each partition without an error for available records, and loads its state if necessary. With
@@ -111,25 +110,24 @@ impl ShareFetch {
     pub async fn acquire(&mut self, bytes_max: usize) -> bool {
         let is_readable =
             |at: &usize| matches!(self.partitions[*at].1, Status::Probed(Probed::Readable { .. }));
-        let readable: Vec<_> = (0..self.partitions.len())
-            .filter(is_readable)
-            .map(|at| (self.service.owning_shard(self.partitions[at].0), at))
-            .collect();
+        let readable = Vec::from_iter((0..self.partitions.len()).filter(is_readable));
         let (demand, partition_bytes_max) = (self.limits.demand, bytes_max / readable.len().max(1));
-        let mut budget = Budget { demand, partition_bytes_max, is_unused: true, waiter: self.waiter() };
+        let mut budget = Budget { demand, partition_bytes_max, is_unused: true };
+        let ids = readable.iter().map(|at| self.partitions[*at].0);
+        let mut owners = by_shard(ids.map(|id| (self.service.owning_shard(id), id)));
+        owners.sort_unstable_by_key(|(_, places, _)| places[0]);
         let mut has_result = false;
-        for run in readable.chunk_by(|one, next| one.0 == next.0) {
+        for (owner, places, ids) in owners {
             if budget.demand.records_max <= 0 {
                 break;
             }
-            let ids = run.iter().map(|(_, at)| self.partitions[*at].0).collect();
-            let work = (Arc::clone(&self.session), ids, budget);
-            let returned = long_call_on(&self.service, run[0].0, work, SharePartitions::take_all).await;
+            let work = (Arc::clone(&self.session), self.waiter().unwrap_or_default(), ids, budget);
+            let returned = long_call_on(&self.service, owner, work, SharePartitions::take_all).await;
             let Some((taken, left)) = returned else { continue };
             budget = left;
-            for ((_, at), taken) in run.iter().zip(taken) {
+            for (place, taken) in places.into_iter().zip(taken) {
                 if let Some(result) = taken.transpose() {
-                    (self.partitions[*at].1, has_result) = (Status::Done(result), true);
+                    (self.partitions[readable[place]].1, has_result) = (Status::Done(result), true);
                 }
             }
         }
@@ -139,11 +137,10 @@ impl ShareFetch {
     /// Resolves when another probe may find more records. The first call returns at once, so that the next
     /// probe registers the fetch as a waiter.
     pub async fn wait(&mut self) {
-        let Some((_, wake_up)) = &self.wake_up else {
-            self.wake_up = Some(self.service.wake_ups.add(self.service.id));
-            return;
-        };
-        wake_up.notified().await;
+        match &self.wait {
+            Some(wait) => wait.woken().await,
+            None => self.wait = Some(Wait::new()),
+        }
     }
 
     /// Record bytes that have been acquired.
@@ -166,23 +163,23 @@ impl ShareFetch {
         std::mem::take(&mut self.partitions).into_iter().filter_map(result).collect()
     }
 
-    fn waiter(&self) -> Option<FetchId> {
-        self.wake_up.as_ref().map(|(fetch, _)| *fetch)
+    fn waiter(&self) -> Option<Weak<Wait>> {
+        self.wait.as_ref().map(Arc::downgrade)
     }
 
     /// Leaves the wait queues of the partitions. If the fetch was woken for records that it has not acquired,
     /// the next waiter is woken.
     fn stop_waiting(&mut self) {
-        let Some((fetch, _)) = self.wake_up.take() else { return };
-        self.service.wake_ups.remove(fetch);
-        let queued = self.partitions.iter().filter(|(_, status)| matches!(status, Status::Probed(_)));
-        let queued =
-            queued.map(|(id, _)| (self.service.owning_shard(*id), (Arc::clone(&self.session), *id, fetch)));
-        let (queued, service): (Vec<_>, _) = (queued.collect(), Rc::clone(&self.service));
-        if !queued.is_empty() {
+        let Some(woken_by) = self.wait.take().map(|wait| wait.end()) else { return };
+        let is_left =
+            |(id, status): &&(_, Status)| matches!(status, Status::Probed(_)) && woken_by.contains(id);
+        let left = self.partitions.iter().filter(is_left);
+        let left = left.map(|(id, _)| (self.service.owning_shard(*id), (Arc::clone(&self.session), *id)));
+        let (left, service): (Vec<_>, _) = (left.collect(), Rc::clone(&self.service));
+        if !left.is_empty() {
             self.service
                 .io
-                .spawn("share fetch end", async move { scatter(&service, queued, leave).await })
+                .spawn("share fetch end", async move { scatter(&service, left, pass_on).await })
                 .detach();
         }
     }
@@ -194,14 +191,13 @@ impl Drop for ShareFetch {
     }
 }
 
-async fn leave(service: Rc<SharePartitions>, queued: Vec<(Arc<Session>, PartitionId, FetchId)>) -> Vec<()> {
-    let leave = |(session, id, fetch): (Arc<Session>, _, _)| {
+async fn pass_on(service: Rc<SharePartitions>, left: Vec<(Arc<Session>, PartitionId)>) -> Vec<()> {
+    let pass_on = |(session, id): (Arc<Session>, _)| {
         if let Some(partition) = service.find(&session.group, id) {
-            partition.remove_waiter(fetch);
             service.wake_next(&partition);
         }
     };
-    queued.into_iter().map(leave).collect()
+    left.into_iter().map(pass_on).collect()
 }
 
 impl SharePartitions {

@@ -193,7 +193,7 @@ impl SharePartitions {
 
     fn activate(self: &Rc<Self>, partition: &SharePartition) {
         partition.phase.replace(Phase::Active);
-        self.wake_all(partition);
+        partition.wake_all();
     }
 }
 

@@ -42,7 +42,6 @@ use thalweg_tiered::service::RemoteLogs;
 pub use fetch::{FetchLimits, Fetched, ShareFetch};
 use partition::SharePartition;
 pub use read::Delivery;
-use waiter::WakeUps;
 
 use crate::session::ShareSessions;
 use crate::window::Rules;
@@ -97,7 +96,6 @@ pub struct SharePartitions {
     share_state: Rc<ShareCoordinator>,
     tiered: Option<Rc<RemoteLogs>>,
     partitions: RefCell<BTreeMap<Key, Rc<SharePartition>>>,
-    wake_ups: WakeUps,
     /// Connections to the leaders of dead-letter partitions.
     leaders: PeerPool,
     counters: RefCell<ShareStatistics>,
@@ -140,7 +138,6 @@ impl SharePartitions {
             share_state,
             tiered,
             partitions: RefCell::default(),
-            wake_ups: WakeUps::default(),
             leaders: PeerPool::default(),
             counters: RefCell::default(),
             is_sweeping: Cell::new(false),

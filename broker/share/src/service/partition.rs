@@ -151,7 +151,7 @@ impl SharePartitions {
         if !partition.closed.is_set() {
             partition.phase.replace(Phase::Closed(failure));
             partition.closed.set();
-            self.wake_all(partition);
+            partition.wake_all();
         }
     }
 

@@ -2,7 +2,7 @@
 //! reading and acquiring them.
 
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
@@ -15,7 +15,7 @@ use thalweg_engine_core::unit::Offset;
 use super::SharePartitions;
 use super::batches::Batches;
 use super::partition::SharePartition;
-use super::waiter::FetchId;
+use super::waiter::Wait;
 use crate::bounds::READ_BYTES_MIN;
 use crate::failure::Failure;
 use crate::session::Session;
@@ -48,7 +48,7 @@ pub(super) struct Probe {
     /// The fetch has to wait anyway, so it leaves the records to the fetches that are already waiting.
     pub defers: bool,
     /// If set, the fetch is registered to be woken when records become available.
-    pub waiter: Option<FetchId>,
+    pub waiter: Option<Weak<Wait>>,
 }
 
 /// The result of probing one partition.
@@ -72,7 +72,6 @@ pub(super) struct Budget {
     pub partition_bytes_max: usize,
     /// Nothing has been acquired yet, so the first batch is returned even if it exceeds the byte limit.
     pub is_unused: bool,
-    pub waiter: Option<FetchId>,
 }
 
 /// None if another fetch acquired the records first. The delivery is empty if only deleted or aborted records
@@ -89,7 +88,7 @@ impl SharePartitions {
         let local = offer.filter(|_| remote.is_none());
         let bytes =
             local.and_then(|offer| partition.log.readable_bytes(Offset::new(offer.offset), isolation));
-        if let Some(fetch) = probe.waiter {
+        if let Some(fetch) = &probe.waiter {
             self.add_waiter(&partition, fetch, offer, isolation);
             if bytes.is_some_and(|bytes| bytes < probe.bytes_min) {
                 self.wake_next(&partition);
@@ -99,7 +98,7 @@ impl SharePartitions {
             return Ok(pending);
         }
         Ok(match offer {
-            Some(_) if probe.defers && !partition.waiters.borrow().is_empty() => Probed::Blocked,
+            Some(_) if probe.defers && partition.has_waiters() => Probed::Blocked,
             Some(_) => Probed::Readable {
                 bytes,
                 batch_bytes_max: partition.log.options().message_bytes_max as usize,
@@ -112,14 +111,14 @@ impl SharePartitions {
     /// Acquires records from `partitions` in order, until the budget is used up. Returns the remaining budget.
     pub(super) async fn take_all(
         self: Rc<Self>,
-        (session, partitions, mut budget): (Arc<Session>, Vec<PartitionId>, Budget),
+        (session, waiter, partitions, mut budget): (Arc<Session>, Weak<Wait>, Vec<PartitionId>, Budget),
     ) -> (Vec<Taken>, Budget) {
         let mut results = Vec::new();
         for id in partitions {
             if budget.demand.records_max <= 0 {
                 break;
             }
-            let taken = self.take(&session, id, budget).await;
+            let taken = self.take(&session, &waiter, id, budget).await;
             if let Ok(Some(delivery)) = &taken {
                 budget.demand.records_max -= delivery.count();
                 budget.is_unused &= delivery.acquired.is_empty();
@@ -137,13 +136,19 @@ impl SharePartitions {
         }
     }
 
-    async fn take(self: &Rc<Self>, session: &Session, id: PartitionId, budget: Budget) -> Taken {
+    async fn take(
+        self: &Rc<Self>,
+        session: &Session,
+        waiter: &Weak<Wait>,
+        id: PartitionId,
+        budget: Budget,
+    ) -> Taken {
         let Some(partition) = self.active(&session.group, id) else { return Ok(None) };
         let lock = partition.fetch_lock.acquire(1).await;
         let taken = self.read_and_acquire(session, &partition, budget).await;
         drop(lock);
-        if let Some(fetch) = budget.waiter.filter(|_| !matches!(taken, Ok(None))) {
-            partition.remove_waiter(fetch);
+        if !matches!(taken, Ok(None)) {
+            partition.remove_waiter(waiter);
         }
         self.wake_next(&partition);
         taken

@@ -76,7 +76,7 @@ impl SharePartitions {
             let changed = reader.changed(partition.log.id(), offset, isolation, seen);
             first_of(changed, service.io.sleep(REMOTE_WAIT)).await;
             partition.watched_remote.set(None);
-            service.wake_all(&partition);
+            partition.wake_all();
         };
         self.io.spawn("share remote watch", task).detach();
     }

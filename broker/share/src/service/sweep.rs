@@ -50,8 +50,7 @@ impl SharePartitions {
         }
         // This also covers changes of the group's settings, which trigger no event.
         self.wake_next(partition);
-        let is_idle =
-            now.since(partition.last_fetched.get()) >= IDLE_MAX && partition.waiters.borrow().is_empty();
+        let is_idle = now.since(partition.last_fetched.get()) >= IDLE_MAX && !partition.has_waiters();
         if is_idle && partition.if_active(|window| window.has_locks()) == Some(false) {
             self.close(partition, None);
         }
