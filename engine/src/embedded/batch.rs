@@ -19,8 +19,8 @@ const ENTRIES_PER_REMOVAL: usize = 2;
 /// them or none, and readers see them at the same moment. [`Engine::batch`] begins one, and dropping it writes nothing.
 ///
 /// A batch has up to 8,192 appends with a total of [`batch_bytes_max`](super::Options::batch_bytes_max). Each log that loses records
-/// counts as two appends. The logs must share a write-ahead log.
-/// All do with one [shard](super::Options::shards), which is the default. With N shards, those do that have the same
+/// counts as two appends. The logs must be on one [shard](super::Options::shards).
+/// By default, there is only one. With N shards, logs share one if they have the same
 /// name and partitions that differ by a multiple of N.
 #[must_use = "nothing is written until you call `commit`"]
 pub struct Batch {

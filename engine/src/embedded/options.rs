@@ -50,7 +50,7 @@ impl Default for Options {
 }
 
 impl Options {
-    /// The number of threads that own the logs, from 1 to 256. Each has a write-ahead log of its own. Default: 1.
+    /// The number of threads that own the logs, from 1 to 256. They share one write-ahead log. Default: 1.
     ///
     /// ```
     /// # use thalweg_engine::*;
@@ -92,7 +92,7 @@ impl Options {
         Options { cache_bytes, ..self }
     }
 
-    /// The size to which each shard's write-ahead log may grow under load. At least 64 MiB. Default: 1 GiB.
+    /// The size to which the write-ahead log may grow under load. At least 64 MiB. Default: 1 GiB.
     ///
     /// ```
     /// # use thalweg_engine::*;
@@ -173,7 +173,7 @@ impl Options {
         EngineOptions {
             dirs: vec![dir.to_owned()],
             shards: self.shards,
-            journals: self.shards,
+            journals: 1,
             journal_bytes_max: self.journal_bytes,
             write_behind_bytes: None,
             direct_bytes_min: DIRECT_BYTES_MIN,

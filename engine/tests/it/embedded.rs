@@ -1,6 +1,6 @@
 //! The engine as a library, on real threads and the real disk. `src/embedded/tests.rs` has power losses and failed syncs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use tempfile::tempdir;
 use thalweg_engine::{Engine, Error, Header, LogHandle, Options, Pending, Record, Retention, StoredRecord};
 use thalweg_engine_core::io::DriverChoice;
+use thalweg_engine_core::journal::JournalFileId;
 
 /// Set in a child process to the directory that it uses.
 const CHILD_DIRECTORY: &str = "THALWEG_TEST_EMBEDDED";
@@ -210,7 +211,7 @@ fn records_are_deleted_only_on_request() {
     assert_eq!([&kept, &by_age, &by_offset].map(offsets), [0..10, 10..20, 4..10]);
 }
 
-/// Appends to four logs and prints each acknowledged offset, until the process is killed.
+/// Appends to four logs and prints each acknowledged end offset, until the process is killed.
 fn append_until_killed(dir: &Path) {
     let engine = Engine::open(dir, Options::default().shards(2).segment_bytes(64 << 10)).unwrap();
     let logs = [0, 1, 2, 3].map(|partition| engine.log("t", partition).unwrap());
@@ -219,24 +220,38 @@ fn append_until_killed(dir: &Path) {
         let (log, record) = (&logs[number % 4], Record::new(format!("{:0500}", number / 4)));
         in_flight.push_back((log.partition(), log.append([&record, &record])));
         if let Some((partition, append)) = (number >= 32).then(|| in_flight.pop_front()).flatten() {
-            println!("\nacknowledged {partition} {}", append.wait().unwrap());
+            println!("\nacknowledged {partition} {}", append.wait().unwrap() + 2);
         }
     }
 }
 
-/// Kills a child process after this many acknowledgements. Returns the acknowledged end offset of each partition.
-fn kill_while_appending(dir: &Path, appends: usize) -> BTreeMap<u32, usize> {
-    let mut child = child("acknowledged_appends_survive_kill_9", dir).stdout(Stdio::piped()).spawn().unwrap();
+/// Runs `test` in a child process, and kills that once `is_enough` holds for the end offsets that it has printed, by partition.
+/// Returns the last of those.
+fn kill_child(
+    test: &str,
+    dir: &Path,
+    is_enough: impl Fn(&BTreeMap<u32, usize>) -> bool,
+) -> BTreeMap<u32, usize> {
+    let mut child = child(test, dir).stdout(Stdio::piped()).spawn().unwrap();
     let mut ends = BTreeMap::new();
     let lines = BufReader::new(child.stdout.take().unwrap()).lines().map(Result::unwrap);
-    for (count, line) in lines.filter(|line| line.starts_with("acknowledged ")).enumerate() {
+    for line in lines.filter(|line| line.starts_with("acknowledged ")) {
         let words: Vec<_> = line.split(' ').collect();
-        ends.insert(words[1].parse().unwrap(), words[2].parse::<usize>().unwrap() + 2);
-        if count == appends {
+        ends.insert(words[1].parse().unwrap(), words[2].parse().unwrap());
+        if is_enough(&ends) {
             child.kill().unwrap();
         }
     }
-    assert_eq!((child.wait().unwrap().code(), ends.len()), (None, 4));
+    assert_eq!(child.wait().unwrap().code(), None);
+    ends
+}
+
+/// Kills a child process after this many acknowledgements. Returns the acknowledged end offset of each partition.
+fn kill_while_appending(dir: &Path, appends: usize) -> BTreeMap<u32, usize> {
+    let ends = kill_child("acknowledged_appends_survive_kill_9", dir, |ends| {
+        ends.values().sum::<usize>() > 2 * appends
+    });
+    assert_eq!(ends.len(), 4);
     ends
 }
 
@@ -252,6 +267,50 @@ fn acknowledged_appends_survive_kill_9() {
         let found = values(&engine.log("t", partition).unwrap());
         assert!(found.len() >= end && found.len().is_multiple_of(2), "{} of {end}", found.len());
         assert!(found.iter().enumerate().all(|(offset, value)| *value == format!("{:0500}", offset / 2)));
+    }
+}
+
+/// A thread for each of three shards changes two logs in step, so their atomic batches meet in the commits of one journal. Every
+/// third batch first has to remove a record. Prints the acknowledged number of records.
+fn commit_batches_until_killed(dir: &Path) {
+    let engine = Engine::open(dir, Options::default().shards(3)).unwrap();
+    let write = |shard: u32| {
+        let logs = [shard, shard + 3].map(|partition| engine.log("t", partition).unwrap());
+        for offset in 0..100_000 {
+            let (mut surplus, mut batch) = (engine.batch(), engine.batch());
+            for log in &logs {
+                if offset % 3 == 0 {
+                    surplus.append(log, [Record::new("surplus")]);
+                    batch.truncate(log, offset);
+                }
+                batch.append(log, [Record::new(offset.to_string())]);
+            }
+            surplus.commit().wait().unwrap();
+            batch.commit().wait().unwrap();
+            println!("\nacknowledged {shard} {}", offset + 1);
+        }
+    };
+    std::thread::scope(|scope| (0..3).for_each(|shard| drop(scope.spawn(move || write(shard)))));
+}
+
+#[test]
+fn the_batches_of_several_shards_share_a_journal_and_stay_atomic_through_kill_9() {
+    if let Some(dir) = std::env::var_os(CHILD_DIRECTORY) {
+        return commit_batches_until_killed(dir.as_ref());
+    }
+    let dir = tempdir().unwrap();
+    let test = "the_batches_of_several_shards_share_a_journal_and_stay_atomic_through_kill_9";
+    let ends = kill_child(test, dir.path(), |ends| ends.len() == 3 && ends.values().all(|end| *end >= 40));
+    let names = fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().file_name());
+    let journals = names.filter_map(|name| Some(JournalFileId::parse(name.to_str()?)?.shard.0));
+    assert_eq!(BTreeSet::from_iter(journals), BTreeSet::from([0]));
+    let engine = open(&dir);
+    for (shard, end) in ends {
+        let [mut one, other] =
+            [shard, shard + 3].map(|partition| values(&engine.log("t", partition).unwrap()));
+        assert_eq!(one, other);
+        one.pop_if(|last| last == "surplus");
+        assert_eq!(one, Vec::from_iter((0..end.max(one.len())).map(|offset| offset.to_string())));
     }
 }
 
