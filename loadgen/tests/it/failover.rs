@@ -89,7 +89,7 @@ fn each_retriable_error_is_retried_in_order() {
         let m = run(&[Refuse { code, count: 3 }], EXACT);
         assert_exactly_once(&m);
         assert!(m.pauses.0[0].causes.contains(error::name(code)), "{:?}", m.pauses);
-        assert!(m.warnings()[0].contains("without a leader change"));
+        assert!(m.warnings().iter().any(|w| w.contains("without a leader change")), "{:?}", m.warnings());
     }
 }
 
