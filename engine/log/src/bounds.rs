@@ -212,8 +212,8 @@ pub(crate) const FILE_RANGE_BURST: Duration = Duration::from_millis(4);
 pub const MODERATE_BYTE_RATE_MAX: f64 = 160e6;
 pub const MODERATE_BATCH_RATE_MAX: f64 = 20_000.0;
 
-/// Direct appends begin to do that below the first share of the time in which one of them is being written, and stop above the second.
-pub(crate) const DIRECT_SPARE_SHARE: f64 = 0.45;
+/// Direct appends begin to do that below the first share of the time in which any of them is being written, and stop above the second.
+pub(crate) const DIRECT_SPARE_SHARE: f64 = 0.5;
 pub(crate) const DIRECT_BUSY_SHARE: f64 = 0.8;
 
 /// Up to this many bytes per second, those writes cost too little to depend on the CPU.

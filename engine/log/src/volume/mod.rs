@@ -10,6 +10,7 @@ mod checkpoints;
 mod cold_reads;
 mod core_use;
 mod decode_gate;
+mod duty;
 mod file_users;
 mod first_use;
 mod lanes;
@@ -31,6 +32,7 @@ use checkpoints::Checkpoints;
 pub(crate) use cold_reads::ColdReads;
 use core_use::CoreUse;
 use decode_gate::DecodeGate;
+use duty::Duty;
 use file_users::FileUsers;
 use lanes::Lanes;
 use local_options::LocalOptions;
@@ -123,6 +125,8 @@ pub struct Volume {
     /// Notified when the shard's index entries take too much memory.
     pub index_spill_wanted: Notify,
     core_use: CoreUse,
+    /// How busy the direct appends are.
+    pub(crate) duty: Duty,
     /// The dirty pages of logs with `durability=os` or `memory`.
     pub write_behind: WriteBehind,
     pub files: SegmentFiles,
@@ -225,6 +229,7 @@ impl Volume {
             index_builds: Semaphore::new(crate::bounds::INDEX_BUILDS_BYTES_MAX),
             index_spill_wanted: Notify::new(),
             core_use: CoreUse::default(),
+            duty: Duty::default(),
             files: SegmentFiles::new(io, limits.open_segments, write_behind.open_files()),
             write_behind,
             file_users: FileUsers::new(limits.open_segments),

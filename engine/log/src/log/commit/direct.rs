@@ -22,7 +22,6 @@ use thalweg_engine_journal::disk::linger::{Ended, Linger};
 use thalweg_engine_journal::journal::commit::Entry;
 use thalweg_engine_journal::journal::{CommitObserver, CommitTicket, Lane};
 
-use super::duty::Duty;
 use super::gap_between;
 use super::load::Load;
 use crate::bounds::CHUNK_BYTES_MAX;
@@ -44,17 +43,11 @@ struct DirectWriter {
     waiting: Option<Waiting>,
     is_running: bool,
     linger: Linger,
-    duty: Duty,
 }
 
 impl DirectWriter {
     fn new(now: Monotonic) -> Box<DirectWriter> {
-        Box::new(DirectWriter {
-            waiting: None,
-            is_running: false,
-            linger: Linger::new(now),
-            duty: Duty::new(now),
-        })
+        Box::new(DirectWriter { waiting: None, is_running: false, linger: Linger::new(now) })
     }
 }
 
@@ -74,11 +67,6 @@ impl Direct {
     /// Whether the load is high enough to bypass the journal.
     fn is_wanted(&self) -> bool {
         self.load.is_large()
-    }
-
-    /// Whether direct writes could be slower without limiting the producers.
-    pub(crate) fn has_time_to_spare(&self) -> bool {
-        self.on.as_ref().is_some_and(|on| on.duty.has_time_to_spare())
     }
 
     /// Whether no direct write is queued or in flight.
@@ -118,7 +106,6 @@ impl Direct {
     fn note_written(&mut self, written: &Waiting, began: Monotonic, now: Monotonic) {
         self.end = written.end;
         let Some(on) = &mut self.on else { return };
-        on.duty.note_write(began, now);
         on.linger.note(&Ended {
             began,
             now,
@@ -200,7 +187,9 @@ pub(super) async fn write_direct(log: Rc<Log>) {
             log.is_removed() || log.state().offsets().written_end() >= waiting.end,
             "unwritten records are acknowledged"
         );
-        log.state.borrow_mut().direct_appends().note_written(&waiting, began, log.io.now());
+        let now = log.io.now();
+        log.volume().duty.note_write(began, now);
+        log.state.borrow_mut().direct_appends().note_written(&waiting, began, now);
         Rc::clone(&log).committed(waiting.end.get(), waiting.bytes);
         drop(waiting.batches);
         waiting.ticket.finish(Ok(()));

@@ -4,7 +4,6 @@
 //! The lane changes only under the append lock, once a durable checkpoint covers the whole log.
 
 mod direct;
-mod duty;
 mod load;
 pub(super) mod spill;
 pub(super) mod tombstone;

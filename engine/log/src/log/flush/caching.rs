@@ -18,8 +18,7 @@ pub(super) fn should_cache_write(log: &Log, is_commit: bool) -> bool {
         let of_process = driver.process_cpu() / u32::from(log.tails.shards());
         [driver.cpu_wanted(), of_process].map(|time| time.saturating_sub(polled))
     };
-    let may_be_slower =
-        || !is_commit || log.replica.leads() && log.state().journal().direct.has_time_to_spare();
+    let may_be_slower = || !is_commit || log.replica.leads() && log.volume().duty.has_time_to_spare();
     log.reader.lag(log.offsets().end(), now)
         || may_be_slower()
             && log.cold.pace.is_load_moderate(now, cpu_time)
