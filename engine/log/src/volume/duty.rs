@@ -27,6 +27,12 @@ impl Duty {
     }
 
     pub(crate) fn note_write(&self, began: Monotonic, now: Monotonic) {
+        // A pause says nothing about the burst that ends it.
+        if began.since(self.last_write_ended.get()) >= LOAD_WINDOW {
+            self.window_began.set(began);
+            self.writing.take();
+            self.has_time_to_spare.set(false);
+        }
         let uncounted = now.since(began.max(self.last_write_ended.replace(now)));
         self.writing.update(|writing| writing + uncounted);
         let passed = now.since(self.window_began.get());
@@ -55,6 +61,13 @@ mod tests {
                 duty.has_time_to_spare()
             });
         assert_eq!(verdicts, [false, true, true, false, false]);
+    }
+
+    #[test]
+    fn a_burst_after_a_pause_is_not_cached() {
+        let duty = Duty::default();
+        [1.0, 5.0].into_iter().for_each(|end| duty.note_write(at(end - 0.1), at(end)));
+        assert!(!duty.has_time_to_spare());
     }
 
     /// Four logs at full load were each written for three quarters of the time. They went on caching, at 0.85 of their rate.
