@@ -48,6 +48,14 @@ groups:
           summary: "Log directory {{ $labels.directory }} on {{ $labels.instance }} is offline"
           description: "After a disk error the directory stays offline until a restart. Repair or replace the disk, then restart the broker."
 
+      - alert: ThalwegDiskSlow
+        expr: max_over_time(thalweg_disk_slow[2m]) == 1
+        for: 3m
+        labels: {severity: page}
+        annotations:
+          summary: "The disk of {{ $labels.directory }} on {{ $labels.instance }} hangs or crawls"
+          description: "Commits take 250 ms or longer. In a cluster, other brokers take over where they can. Check the volume and its limits."
+
       - alert: ThalwegShardStuck
         expr: thalweg_shard_stuck == 1
         for: 1m

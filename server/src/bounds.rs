@@ -277,3 +277,6 @@ pub(crate) const SHUTDOWN_MARKERS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How often the broker looks for a backup tool in its log directories.
 pub(crate) const BACKUP_POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// How long a Produce request waits for the disk at least, whatever its timeout is.
+pub(crate) const COMMIT_WAIT_MIN: Duration = Duration::from_secs(1);

@@ -14,6 +14,7 @@ const REGENERATE: &str = "THALWEG_WRITE_DOCS=1 cargo test -p thalweg-config refe
 
 /// Settings that Apache Kafka does not have.
 const OWN_KEYS: &[&str] = &[
+    "broker.probe.timeout.ms",
     "cache.bytes",
     "cluster.controller.enable",
     "cluster.mode",

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use thalweg_metadata::Endpoint;
 
 use crate::error::ClusterError;
 use crate::node::{self, BrokerNode, path};
@@ -25,6 +26,9 @@ pub(crate) struct MembersNode {
 pub(crate) struct Member {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rack: Option<String>,
+    /// Its listeners, as in its registration. A broker without a session may still run there.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub endpoints: Vec<String>,
     /// All of its log directories are cordoned.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub cordoned: bool,
@@ -76,9 +80,15 @@ impl MembersNode {
 }
 
 impl Member {
+    pub(crate) fn endpoint(&self, listener: &str) -> Option<Endpoint> {
+        let mut listeners = self.endpoints.iter().filter_map(|uri| node::parse_endpoint(uri));
+        listeners.find(|(name, _)| *name == listener).map(|(_, endpoint)| endpoint)
+    }
+
     pub(crate) fn of(registration: &BrokerNode) -> Member {
         Member {
             rack: registration.rack.clone(),
+            endpoints: registration.endpoints.clone(),
             cordoned: registration.thalweg_cordoned,
             kafka: registration.is_kafka(),
             unregistered_epoch: None,

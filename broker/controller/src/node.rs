@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use thalweg_config::Protocol;
 use thalweg_engine_core::format::topic_id;
 use thalweg_engine_core::reactor::Io;
-use thalweg_metadata::{AdvertisedListener, FeatureLevel, Features};
+use thalweg_metadata::{AdvertisedListener, Endpoint, FeatureLevel, Features};
 use uuid::Uuid;
 
 use crate::error::ClusterError;
@@ -160,6 +160,14 @@ fn unknown_port() -> i32 {
     -1
 }
 
+/// The listener name and the address in `LISTENER://HOST:PORT`.
+pub(crate) fn parse_endpoint(uri: &str) -> Option<(&str, Endpoint)> {
+    let (listener, address) = uri.split_once("://")?;
+    let (host, port) = address.rsplit_once(':')?;
+    let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+    Some((listener, Endpoint { host: host.to_owned(), port: port.parse().ok()? }))
+}
+
 impl BrokerNode {
     /// A registration with these endpoints.
     pub fn new(endpoints: &[AdvertisedListener], rack: Option<String>, now_ms: i64) -> BrokerNode {
@@ -219,13 +227,10 @@ impl BrokerNode {
             return old.into_iter().collect();
         }
         let endpoint = |uri: &String| {
-            let (listener, address) = uri.split_once("://")?;
-            let (host, port) = address.rsplit_once(':')?;
-            let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+            let (listener, Endpoint { host, port }) = parse_endpoint(uri)?;
             let protocol = self.listener_security_protocol_map.get(listener);
             let protocol = Protocol::parse(protocol.map_or(listener, String::as_str))?;
-            let (listener, host) = (listener.to_owned(), host.to_owned());
-            Some(AdvertisedListener { listener, protocol, host, port: port.parse().ok()? })
+            Some(AdvertisedListener { listener: listener.to_owned(), protocol, host, port })
         };
         self.endpoints.iter().filter_map(endpoint).collect()
     }

@@ -8,7 +8,10 @@ use std::collections::btree_map::Entry;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use kafka_protocol::protocol::StrBytes;
+use thalweg_engine_core::format::topic_id;
+use thalweg_metadata::MetadataImage;
 use thalweg_runtime::occupancy;
+use uuid::Uuid;
 
 use crate::bounds::SCANNED_TOPICS_PER_SEARCH;
 
@@ -26,6 +29,8 @@ pub struct CommittedOffset {
     pub commit_ms: i64,
     /// When the offset expires, regardless of the broker's retention. Only OffsetCommit versions 2 to 4 can set this.
     pub expire_ms: Option<i64>,
+    /// The id that the topic had at the commit. Nil if that is unknown, as in Kafka's records.
+    pub topic_id: Uuid,
 }
 
 /// The memory charged for an offset whose metadata is shorter than this many bytes.
@@ -35,6 +40,14 @@ const OFFSET_BYTES: usize = 256;
 const TOPIC_BYTES: usize = 1024;
 
 impl CommittedOffset {
+    /// Whether the offset is of an earlier topic with the name `topic`. That one's deletion has not reached a coordinator. An id that is
+    /// derived from the name is no evidence, because a migration replaces it.
+    pub(crate) fn is_orphaned(&self, topic: &str, image: &MetadataImage) -> bool {
+        let differs =
+            |id: Uuid| id != self.topic_id && ![id, self.topic_id].contains(&topic_id::from_name(topic));
+        !self.topic_id.is_nil() && image.topic(topic).is_some_and(|topic| differs(topic.id))
+    }
+
     /// The memory charged for the offset. It grows in steps, so that metadata of a slightly different length
     /// needs no more.
     pub(crate) fn bytes(&self) -> usize {
@@ -260,7 +273,14 @@ mod tests {
 
     fn committed(offset: i64, metadata_bytes: usize) -> CommittedOffset {
         let metadata = StrBytes::from_string("m".repeat(metadata_bytes));
-        CommittedOffset { offset, leader_epoch: -1, metadata, commit_ms: 0, expire_ms: None }
+        CommittedOffset {
+            offset,
+            leader_epoch: -1,
+            metadata,
+            commit_ms: 0,
+            expire_ms: None,
+            topic_id: uuid::Uuid::nil(),
+        }
     }
 
     /// The topics come in every order, with duplicates. The batch has failed, or is before or after a stored one.

@@ -6,9 +6,11 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::rc::Rc;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use thalweg_engine_core::handover::KRAFT_MARK_NAME;
 use thalweg_engine_core::id::METADATA_TOPIC_ID;
+use thalweg_engine_core::journal::standing::Standing;
 use thalweg_engine_core::small_file::{read_file, replace_file, sync, unlink};
 use thalweg_runtime::{Sharded, join_in_batches, on_all_shards};
 
@@ -40,6 +42,16 @@ impl Departure {
             members_dir: with(SESSION_FILE).or_else(|| with(KRAFT_MARK_NAME)),
             recorded_in: with(DEPARTURE_FILE),
         }
+    }
+
+    /// For a standalone broker on a member's directories: when it has left its cluster, in milliseconds since the epoch.
+    pub fn left_ms(&self) -> Option<i64> {
+        let recorded = self
+            .recorded_in
+            .as_ref()
+            .and_then(|dir| dir.join(DEPARTURE_FILE).metadata().ok()?.modified().ok());
+        let left = recorded.or_else(|| self.members_dir.as_ref().map(|_| SystemTime::now()))?;
+        i64::try_from(left.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok()
     }
 
     /// Records a member's departure, or checks its return. Call it after recovery, and before any append.
@@ -101,7 +113,7 @@ async fn mark_incomplete<S: Sharded>(service: &Rc<S>) -> Result<(), FatalError> 
         let marks = logs
             .iter()
             .filter(|log| log.id().topic != METADATA_TOPIC_ID)
-            .map(|log| there.storage.mark_rewound(log.id()));
+            .map(|log| there.storage.lower_standing(log.id(), Standing::INCOMPLETE));
         join_in_batches(marks, LOG_CHANGES_MAX).await.into_iter().find_map(Result::err)
     });
     failures.await.into_iter().flatten().next().map_or(Ok(()), |failure| Err(FatalError::new(failure)))

@@ -225,6 +225,12 @@ fn directories(out: &mut Exposition, view: &View<'_>) {
         "1 if a log directory has failed and rejects writes.",
     );
     all.iter().for_each(|(path, dir)| failed.sample(&[("directory", path)], u8::from(dir.failure.is_some())));
+    let mut slow = out.family(
+        Kind::Gauge,
+        "thalweg_disk_slow",
+        "1 if the disk of a log directory hangs, or completes hardly any commits.",
+    );
+    all.iter().for_each(|(path, dir)| slow.sample(&[("directory", path)], u8::from(dir.is_slow)));
     let mut free = out.family(Kind::Gauge, "thalweg_disk_free_bytes", "Free disk space of a log directory.");
     let space = || all.iter().filter_map(|(path, dir)| Some((path, dir.space?)));
     space().for_each(|(path, (bytes, _))| free.sample(&[("directory", path)], bytes));

@@ -1,8 +1,10 @@
 //! What crosses from a shard to the HTTP threads: its counters, its samples and the broker's readiness.
 
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
+use thalweg_engine_core::disk::Pulse;
 use thalweg_etcd::Health;
 use thalweg_lifecycle::NotReady;
 use thalweg_statistics::Counters;
@@ -21,6 +23,8 @@ pub struct ShardMetrics {
     is_serving: AtomicBool,
     is_stopping: AtomicBool,
     not_ready: Mutex<Option<NotReady>>,
+    /// The log directories with their disks.
+    pub(crate) disks: OnceLock<Vec<(PathBuf, Arc<Pulse>)>>,
     /// The last inspection of etcd. Only shard 0 has it.
     etcd: Mutex<Option<Arc<Health>>>,
 }

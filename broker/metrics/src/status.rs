@@ -109,7 +109,7 @@ fn directories(view: &View<'_>) -> Vec<Value> {
     let directories = view.directories().into_iter().map(|(path, directory)| {
         let (free, size) = directory.space.unwrap_or_default();
         let writes = directory.write_latency.buckets;
-        json!({ "path": path.display().to_string(), "free": free, "size": size, "writes": writes })
+        json!({ "path": path.display().to_string(), "free": free, "size": size, "writes": writes, "slow": directory.is_slow })
     });
     directories.collect()
 }

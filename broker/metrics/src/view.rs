@@ -65,6 +65,7 @@ pub(crate) struct ApiRequests {
 #[derive(Default)]
 pub(crate) struct Directory<'a> {
     pub failure: Option<&'a str>,
+    pub is_slow: bool,
     pub write_latency: HistogramSnapshot,
     pub delays: DelayTotals,
     /// Free and total bytes, as a shard last measured them.
@@ -79,8 +80,16 @@ impl Source {
 
     /// Why a broker that has started is not ready, as a line for operators.
     pub(crate) fn not_ready(&self) -> Option<String> {
-        let why = self.shards.first()?.not_ready().filter(|_| self.is_serving())?;
-        Some(format!("this broker is not ready: {why}"))
+        let slow = || {
+            Some(format!("the disk of log directory {} is slow or hangs", self.slow_dirs().next()?.display()))
+        };
+        let why = self.shards.first()?.not_ready().map(|why| why.to_string()).or_else(slow);
+        why.filter(|_| self.is_serving()).map(|why| format!("this broker is not ready: {why}"))
+    }
+
+    pub(crate) fn slow_dirs(&self) -> impl Iterator<Item = &Path> {
+        let disks = self.shards.first().and_then(|shard| shard.disks.get()).into_iter().flatten();
+        disks.filter(|(_, pulse)| pulse.is_slow()).map(|(path, _)| path.as_path())
     }
 
     /// Keeps the shards measuring the lag on partitions that other brokers lead. It does not wait.
@@ -154,6 +163,7 @@ impl View<'_> {
         let config = &self.image.config;
         let mut all: BTreeMap<&Path, Directory<'_>> =
             config.log_dirs.iter().map(|dir| (dir.as_path(), Directory::default())).collect();
+        all.iter_mut().for_each(|(path, it)| it.is_slow = self.source.slow_dirs().any(|slow| slow == *path));
         for sample in self.samples() {
             for (path, directory) in &mut all {
                 let part = sample.directories.iter().find(|part| part.path == *path);
@@ -189,7 +199,8 @@ impl View<'_> {
     /// False if other brokers may have taken over this broker's partitions and groups without its knowledge.
     pub(crate) fn has_current_roles(&self) -> bool {
         let is_confirmed = || self.current_samples().any(|sample| sample.survey.is_confirmed_alive);
-        self.is_serving && (self.source.not_ready().is_none() || is_confirmed())
+        self.is_serving
+            && (self.source.shards.iter().all(|shard| shard.not_ready().is_none()) || is_confirmed())
     }
 
     /// Whether this broker is the controller. The image alone is not enough: until the broker has joined its

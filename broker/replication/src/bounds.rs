@@ -24,8 +24,8 @@ pub(crate) const CATCH_UP_BYTES: i32 = 1 << 20;
 /// How long a throttled partition is left out of fetch requests.
 pub(crate) const THROTTLED_BACKOFF: Duration = Duration::from_millis(200);
 
-/// Under KRaft controllers, the initial fetch backoff of a new follower whose leader has not applied the same
-/// metadata record yet. It doubles up to `replica.fetch.backoff.ms`.
+/// The initial fetch backoff of a new follower, whose leader may not have taken its role yet.
+/// It doubles up to `replica.fetch.backoff.ms`.
 pub(crate) const NEW_FOLLOWER_BACKOFF: Duration = Duration::from_millis(25);
 
 /// How many followers of one leader on one shard restart their logs from tiered storage at a time. Each has a connection.
@@ -77,6 +77,12 @@ pub(crate) const REPLICA_TOMBSTONES_KEPT: Duration = Duration::from_secs(120);
 /// How long a replica that has lost its log waits for another broker's log end offsets.
 pub(crate) const LOG_RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The same for a broker that has no session, and so is probably down.
+pub(crate) const UNREGISTERED_PEER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How many leader epochs the report on a log has at most.
+pub(crate) const REPORTED_EPOCHS_MAX: usize = 64;
+
 /// After this many disk checks without a leader election, a replica that has lost its log logs a warning that
 /// the operator must trigger one.
 pub(crate) const LOST_LOG_ELECTION_ROUNDS: u32 = 10;
@@ -84,3 +90,40 @@ pub(crate) const LOST_LOG_ELECTION_ROUNDS: u32 = 10;
 /// The backoff before a failed log creation is retried. Each retry makes the controller resend all of the
 /// broker's roles.
 pub const LOG_CREATION_BACKOFF: Duration = Duration::from_secs(20);
+
+/// How often a broker samples its disks and judges its peers, and how often if it is standalone and writes nothing.
+pub(crate) const HEALTH_TICK: Duration = Duration::from_millis(100);
+pub(crate) const IDLE_DISK_TICK: Duration = Duration::from_millis(500);
+
+/// A disk is slow if commits have been pending for this many ticks, and take this long. It then counts as slow for a while.
+pub(crate) const SLOW_DISK_WINDOW_TICKS: u32 = 10;
+pub(crate) const SLOW_DISK_COMMIT: Duration = Duration::from_millis(250);
+pub(crate) const SLOW_DISK_HOLD_TICKS: u32 = 30;
+
+/// A broker with a slow disk is impaired if its commits take this many times as long as those of the median of the others.
+pub(crate) const IMPAIRED_FACTOR: u32 = 4;
+
+/// A broker reports the peak of its commit time, up to this much. With this factor for each tick, the peak halves in two seconds.
+pub(crate) const COMMIT_PEAK_MAX: Duration = Duration::from_secs(4);
+pub(crate) const COMMIT_PEAK_DECAY: f32 = 0.966;
+
+/// How often a broker probes each other one, how often while a failover waits for that, and how often if it gets no report.
+pub(crate) const PROBE_INTERVAL: Duration = Duration::from_millis(200);
+pub(crate) const PROBE_RETRY: Duration = Duration::from_millis(50);
+pub(crate) const SILENT_PEER_PROBE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// After this many refused connections a broker counts as dead. One may meet a listener that is being reconfigured.
+pub(crate) const REFUSALS_OF_A_DEAD_BROKER: u32 = 2;
+
+/// After this many ticks a broker believes a peer that reports it as unreachable. A report just after a restart is outdated.
+pub(crate) const HEARSAY_TICKS: u32 = 5;
+
+/// After this many ticks without a connection, a leader stops waiting for a follower that other brokers reach.
+pub(crate) const UNLINKED_TICKS: u32 = 20;
+
+/// How long a broker must be healthy before it counts as such again. That doubles with each illness, up to a limit, unless the last one
+/// is long past.
+pub(crate) const PROBATION_AFTER_SILENCE: Duration = Duration::from_secs(2);
+pub(crate) const PROBATION_AFTER_SLOW_DISK: Duration = Duration::from_secs(5);
+pub(crate) const PROBATION_MAX: Duration = Duration::from_secs(300);
+pub(crate) const STRIKES_KEPT: Duration = Duration::from_secs(600);

@@ -38,5 +38,9 @@ thalweg_engine_core::canaries! {
         ReceivedCountsAsStored,
         /// A follower appends a response, or takes a new role, before the commit of the last response has ended.
         FollowerRunsAhead,
+        /// A partition goes on without a disk that is not mounted, although that may have the only copy of acknowledged records.
+        DisplacedLogGivenUp,
+        /// A follower copies past tombstones and markers that the leader has removed.
+        PurgedTombstonesMissed,
     }
 }

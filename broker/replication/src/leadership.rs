@@ -8,7 +8,7 @@
 //! a leader epoch, [`set_min_isr`](Leadership::set_min_isr) holds the high watermark, and [`identify`](Leadership::identify) ties a
 //! follower's progress to its broker's registration.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use thalweg_engine_core::io::Monotonic;
@@ -110,6 +110,9 @@ pub(crate) struct Leadership {
     proposed_isr: Option<Vec<i32>>,
     /// The high watermark does not advance while the confirmed ISR is smaller than this.
     min_isr: usize,
+    /// The followers that are ill. They are in the ISR only if it would otherwise have fewer than `members_min`.
+    avoided: Vec<i32>,
+    members_min: usize,
     lag_max: Duration,
 }
 
@@ -140,6 +143,8 @@ impl Leadership {
             followers,
             proposed_isr: None,
             min_isr: 0,
+            avoided: Vec::new(),
+            members_min: 0,
             lag_max,
         }
     }
@@ -189,6 +194,25 @@ impl Leadership {
     /// remain eligible leaders (KIP-966), so the high watermark must not advance beyond their logs.
     pub(crate) fn set_min_isr(&mut self, min_isr: usize) {
         self.min_isr = min_isr;
+    }
+
+    /// Sets the brokers that are ill. `members_min` is `min.insync.replicas`, and is called only if any is a follower.
+    pub(crate) fn avoid(&mut self, ill: &BTreeSet<i32>, members_min: impl FnOnce() -> usize) {
+        self.avoided = ill.iter().copied().filter(|id| self.followers.contains_key(id)).collect();
+        self.members_min = if self.avoided.is_empty() { 0 } else { members_min() };
+    }
+
+    fn is_unwanted(&self, follower: i32) -> bool {
+        self.avoided.contains(&follower) && self.assignment.isr.len() >= self.members_min
+    }
+
+    /// The proposal that removes as many ill followers as the ISR can spare, if there are any.
+    pub(crate) fn isr_without_avoided(&self) -> Option<IsrProposal> {
+        let isr = &self.assignment.isr;
+        let ill = self.avoided.iter().filter(|id| isr.contains(id));
+        let leaving = Vec::from_iter(ill.take(isr.len().saturating_sub(self.members_min)));
+        (self.proposed_isr.is_none() && !leaving.is_empty())
+            .then(|| self.proposal(isr.iter().copied().filter(|id| !leaving.contains(&id)).collect()))
     }
 
     fn is_under_min_isr(&self) -> bool {
@@ -254,13 +278,14 @@ impl Leadership {
         let keeps_pace =
             move |progress: &Progress| progress.caught_up.is_some_and(|at| now.since(at) <= self.lag_max);
         let counts = move |(id, progress): &(&i32, &Progress)| {
-            self.maximal_isr().any(|one| one == **id) || progress.is_eligible && keeps_pace(progress)
+            self.maximal_isr().any(|one| one == **id)
+                || progress.is_eligible && keeps_pace(progress) && !self.is_unwanted(**id)
         };
         self.followers.iter().filter(counts).map(|(_, progress)| progress)
     }
 
     /// The replicas that `acks=all` waits for: the union of the confirmed and the proposed ISR.
-    fn maximal_isr(&self) -> impl Iterator<Item = i32> + '_ {
+    pub(crate) fn maximal_isr(&self) -> impl Iterator<Item = i32> + '_ {
         let proposed_isr = self.proposed_isr.iter().flatten().filter(|id| !self.assignment.isr.contains(id));
         self.assignment.isr.iter().chain(proposed_isr).copied()
     }
@@ -297,6 +322,10 @@ impl Leadership {
     /// From now on a follower joins the ISR only once it has deleted the records below `offset`.
     pub(crate) fn require_start(&mut self, offset: Offset) {
         self.start_required = self.start_required.max(offset);
+    }
+
+    pub(crate) fn start_required(&self) -> Offset {
+        self.start_required
     }
 
     /// Whether the ISR, and every live follower that fetches or is `eligible` to lead, has deleted the records below `offset`.
@@ -360,7 +389,8 @@ impl Leadership {
                 && progress.start >= self.start_required
         };
         let joins = |(id, progress): (&i32, &Progress)| {
-            (!self.assignment.isr.contains(id) && is_caught_up(progress)).then_some(*id)
+            (!self.assignment.isr.contains(id) && is_caught_up(progress) && !self.is_unwanted(*id))
+                .then_some(*id)
         };
         let joining: Vec<i32> = self.followers.iter().filter_map(joins).collect();
         (self.proposed_isr.is_none() && !joining.is_empty())

@@ -15,7 +15,8 @@
 //! - A leader never assigns an offset twice in one epoch, although followers fetch batches before it has
 //!   committed them (`early`).
 //! - Short of an unclean election, an ISR member never leads with an empty log or an older copy while another
-//!   replica may have more.
+//!   replica may have more, and only an ordered deletion spreads to other replicas (`decision`).
+//! - A suspicion that a broker is ill only starts a change (`suspicion`). No rule above depends on it.
 //! - Under KRaft controllers the high watermark does not advance while the ISR is below
 //!   `min.insync.replicas`, so that every eligible leader replica (KIP-966) has all records below it.
 //!
@@ -26,6 +27,8 @@
 
 pub mod bounds;
 mod canary;
+mod decision;
+mod disk_pace;
 mod divergence;
 mod early;
 mod electability;
@@ -35,9 +38,11 @@ mod membership;
 mod proposal;
 mod replica;
 mod replica_manager;
+mod report;
 #[cfg(test)]
 mod simulation;
 mod statistics;
+mod suspicion;
 mod throttle;
 mod tier;
 
@@ -45,9 +50,10 @@ pub use fetcher::{FETCH_AHEAD_FEATURE, FETCHER_SOFTWARE};
 pub use leadership::{Assignment, Fetched};
 pub use membership::{DiskState, Membership, RoleSource};
 pub use replica_manager::{
-    DEBUGGING_REPLICA, DELETED_END, Dependencies, FoundLog, LogStart, ON_MISSING_DISK, ReplicaManager,
-    ReplicationWait, RoleAssignment, RoleChange, StrayReason, UpdateReason, WaitCondition,
-    check_leader_epoch,
+    Dependencies, FoundLog, PROBE_SOFTWARE, ReplicaManager, ReplicationWait, RoleAssignment, RoleChange,
+    StrayReason, UpdateReason, WaitCondition, check_leader_epoch,
 };
+pub use report::{DEBUGGING_REPLICA, LogReport, LogStart, PEER_TAG};
 pub use statistics::{LeaderStatus, Reassigning, ReplicaStatus, ReplicationTotals};
+pub use suspicion::{Illness, Verdict};
 pub use tier::{RemoteState, RemoteTier, SegmentEnd};

@@ -4,6 +4,9 @@ use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use bytes::Bytes;
+
+use crate::suspicion::{HealthReport, Verdict};
 use crate::throttle::Throttle;
 
 /// How a broker receives its roles from the controller. The replication rules depend on it.
@@ -26,6 +29,8 @@ pub struct DiskState {
     pub is_missing: bool,
     /// The directory in place of the missing one has been used before, so its logs are no substitute for the missing ones.
     pub has_foreign_logs: bool,
+    /// Kafka's controller may be active, which holds no election for a replica that takes back its refusal.
+    pub is_refusal_final: bool,
 }
 
 /// The broker-wide replication state of a cluster member, shared by all shards.
@@ -45,6 +50,10 @@ pub struct Membership {
     is_cut_off: AtomicBool,
     /// A leader that has fenced this broker's fetches while it was cut off, or -1.
     fenced_by: AtomicI32,
+    /// Whether its peers show that the cluster would go on without it, and whether it does so even while its session lasts.
+    is_left_behind: AtomicBool,
+    is_isolated: AtomicBool,
+    health: Mutex<Option<HealthReport>>,
     disks: Mutex<DiskState>,
 }
 
@@ -61,6 +70,9 @@ impl Membership {
             is_stopping: AtomicBool::new(false),
             is_cut_off: AtomicBool::new(false),
             fenced_by: AtomicI32::new(-1),
+            is_left_behind: AtomicBool::new(false),
+            is_isolated: AtomicBool::new(false),
+            health: Mutex::default(),
             disks: Mutex::default(),
         }
     }
@@ -115,6 +127,45 @@ impl Membership {
     pub(crate) fn fenced_by(&self) -> Option<i32> {
         let leader = self.fenced_by.load(Ordering::Relaxed);
         (leader >= 0 && self.is_cut_off.load(Ordering::Relaxed)).then_some(leader)
+    }
+
+    pub(crate) fn set_verdict(&self, verdict: &Verdict) {
+        let flags = [
+            (&self.is_left_behind, verdict.is_in_minority || verdict.is_dropped),
+            (&self.is_isolated, verdict.is_isolated),
+        ];
+        // Every request reads them, so their cache line is written only for a change.
+        for (flag, value) in flags.into_iter().filter(|(flag, value)| flag.load(Ordering::Relaxed) != *value)
+        {
+            flag.store(value, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether the broker has no session, and others may have changed leaders, ACLs and credentials since.
+    #[inline]
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.is_cut_off.load(Ordering::Relaxed) && self.is_left_behind.load(Ordering::Relaxed)
+    }
+
+    /// Whether the broker's metadata may be wrong without its hearing of it.
+    #[inline]
+    pub fn cannot_vouch(&self) -> bool {
+        self.is_isolated.load(Ordering::Relaxed) || self.is_outdated()
+    }
+
+    /// Whether there is any sign that other brokers lead its partitions.
+    #[inline]
+    pub(crate) fn may_be_replaced(&self) -> bool {
+        self.cannot_vouch() || self.fenced_by().is_some()
+    }
+
+    pub(crate) fn set_health_report(&self, report: HealthReport) {
+        *self.health.lock().unwrap_or_else(PoisonError::into_inner) = Some(report);
+    }
+
+    pub(crate) fn health_report(&self) -> Option<Bytes> {
+        let report = self.health.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
+        serde_json::to_vec(&report).ok().map(Bytes::from)
     }
 
     pub(crate) fn disk_state(&self) -> DiskState {

@@ -140,6 +140,7 @@ impl Replica {
         &self,
         broker_id: i32,
         assignment: Assignment,
+        deleted_below: Offset,
         now: Monotonic,
         lag_max: Duration,
     ) {
@@ -155,7 +156,7 @@ impl Replica {
             }
         }
         if let Role::Leader(leadership) = &mut *role {
-            leadership.require_start(self.log.log_start());
+            leadership.require_start(deleted_below);
         }
     }
 
@@ -391,6 +392,10 @@ impl Locked<'_> {
             if unverified_from.get().is_some() {
                 return Ok(());
             }
+        }
+        // An append needs disk space even for nothing, and its failure would take an idle partition's replica out of the ISR.
+        if batches.is_empty() {
+            return Ok(());
         }
         if goes_ahead && self.follower.agrees_with_leader.get() {
             Box::pin(log.queue_as_follower(batches)).await?;

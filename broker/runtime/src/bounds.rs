@@ -56,3 +56,6 @@ pub const DISPOSED_ENTRIES_MIN: usize = 2000;
 
 /// The thread that frees such tables ends after this time without work.
 pub const DISPOSAL_IDLE_MAX: Duration = Duration::from_secs(5);
+
+/// How often [slow waits](crate::SlowWaits) are asked whether they give up.
+pub(crate) const SLOW_WAIT_CHECK_INTERVAL: std::time::Duration = std::time::Duration::from_millis(100);

@@ -27,6 +27,7 @@ mod join;
 mod log_limiter;
 pub mod occupancy;
 mod shard;
+mod slow_wait;
 pub mod testing;
 #[cfg(test)]
 mod tests;
@@ -41,4 +42,5 @@ pub use disposal::{drop_off_shard, enable_disposal_thread};
 pub use join::{first_of, join_all, join_in_batches, join_independent};
 pub use log_limiter::LogLimiter;
 pub use shard::{CONTROLLER_SHARD, Shard, Sharded};
+pub use slow_wait::SlowWaits;
 pub use turns::{EventLoop, InTurns, Turns};

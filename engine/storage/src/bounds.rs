@@ -112,3 +112,6 @@ pub const CHECKPOINT_GATHERING_MAX: Duration = Duration::from_millis(50);
 
 /// How often a move looks whether the target's journal still needs the entries of an earlier stay of its log.
 pub const OLD_ENTRIES_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// For how long after a fetch of a follower that is catching up the cleaner keeps tombstones and transaction markers.
+pub(crate) const TOMBSTONES_KEPT_FOR_FOLLOWER: Duration = Duration::from_secs(10);

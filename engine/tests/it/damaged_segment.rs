@@ -245,7 +245,7 @@ fn the_records_of_a_log_whose_segments_are_all_emptied_are_reported_as_missing()
 
 /// The replica only warned, led, and made the others truncate.
 #[test]
-fn a_replica_that_has_lost_its_checkpoint_and_its_last_segment_is_marked_as_rewound() {
+fn a_replica_that_has_lost_its_checkpoint_and_its_last_segment_is_marked_as_incomplete() {
     for loses_segment in [false, true] {
         let mut image = stopped(Stop::KafkaClean);
         image.insert(
@@ -255,7 +255,7 @@ fn a_replica_that_has_lost_its_checkpoint_and_its_last_segment_is_marked_as_rewo
         image.insert("/data/topic1-0/leader-epoch-checkpoint".into(), format!("0\n2\n1 0\n4 {END}\n").into());
         image.retain(|path, _| !loses_segment || *path != segment(2 * PER_SEGMENT));
         let replica = start_on(&image, options());
-        assert_eq!(replica.server.storages[0].is_rewound(replica.log.id()), loses_segment);
+        assert_eq!(replica.server.storages[0].standing(replica.log.id()).is_incomplete, loses_segment);
         assert!(!loses_segment || replica.log.last_epoch() == 1, "it would rank above the complete replicas");
     }
 }
@@ -330,15 +330,19 @@ fn a_replica_that_has_lost_an_abort_marker_is_marked_as_corrupt_at_the_start() {
         let mut image = without_abort_marker();
         image.retain(|path, _| !loses_tail || *path != segment(15));
         let replica = start_on(&image, keeping());
-        assert_eq!(replica.server.storages[0].corrupt_offsets(replica.log.id()), [5], "{loses_tail}");
+        assert_eq!(
+            replica.server.storages[0].standing(replica.log.id()).damaged_at.map(|at| at.get()),
+            Some(5),
+            "{loses_tail}"
+        );
     }
 }
 
 #[test]
 fn a_replica_starts_if_the_disk_has_no_room_to_mark_it_as_corrupt() {
     let world = SimWorld::load_image(SimOptions::new(2), &without_abort_marker()).unwrap();
-    world.inject(Fault::error(nix::errno::Errno::ENOSPC).on(OpKind::Open).path("thalweg-corrupt"));
+    world.inject(Fault::error(nix::errno::Errno::ENOSPC).on(OpKind::Open).path("thalweg-standing"));
     let replica = Replica::start(world, keeping());
     assert_eq!(replica.log.end().get(), 16);
-    assert_eq!(replica.server.storages[0].corrupt_offsets(replica.log.id()), []);
+    assert_eq!(replica.server.storages[0].standing(replica.log.id()).damaged_at, None);
 }

@@ -12,7 +12,7 @@
 //! Replicas get the log end offset. A new leader returns OFFSET_NOT_AVAILABLE to clients until its high watermark has
 //! reached the start of its epoch, so the latest offset never moves backwards (KIP-207).
 //!
-//! A broker that has lost its log asks the other replicas for [`DELETED_END`], which Kafka does not know.
+//! With a tagged field that Kafka does not know, a debugging replica gets a [report](thalweg_replication::LogReport) on each log.
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -20,7 +20,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages as full;
 use kafka_protocol::protocol::StrBytes;
+use thalweg_engine_core::error::ReadError;
 use thalweg_engine_core::id::{PartitionId, ShardId};
 use thalweg_engine_core::io::Monotonic;
 use thalweg_engine_core::log::{Isolation, Log, TimestampedOffset};
@@ -29,13 +31,13 @@ use thalweg_messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTo
 use thalweg_messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
 use thalweg_messages::{ListOffsetsRequest, ListOffsetsResponse};
 use thalweg_protocol::wire::{Reader, WireError};
-use thalweg_replication::{DEBUGGING_REPLICA, DELETED_END, LogStart, ON_MISSING_DISK};
-use thalweg_runtime::{Turns, by_shard, detached_call_on, join_all, join_in_batches, scatter};
+use thalweg_replication::{DEBUGGING_REPLICA, PEER_TAG};
+use thalweg_runtime::{InTurns, Turns, by_shard, detached_call_on, join_all, join_in_batches, scatter};
 
 use super::k01_fetch::isolation;
 use super::read_warnings::ReadWarnings;
 use super::{Api, DataServices, Handler, Reply, Request, RequestError, oldest};
-use crate::authorizer::{Access, Operation};
+use crate::authorizer::{Access, CLUSTER, Operation, ResourceKind};
 use crate::bounds::LOOKUPS_MAX;
 use crate::canary::Canary;
 use crate::errors;
@@ -98,6 +100,15 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
                 .await?
         }
     };
+    if body.replica_id == DEBUGGING_REPLICA
+        && request.version == REPORT_VERSION
+        && services.replicas.replicates()
+    {
+        let body: full::ListOffsetsRequest = request.decode()?;
+        if body.unknown_tagged_fields.contains_key(&PEER_TAG) {
+            return request.reply(&Box::pin(report(&services, &request, body)).await);
+        }
+    }
     let repeated = remove_repeated(&services, &mut body).await;
     let access = request.access(&services.authorizer);
     let (mut results, queries) = plan(&services, &access, &body, &repeated, request.version).await;
@@ -116,6 +127,52 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
         if request.version < OLDEST { reply_old(&request, &response) } else { request.reply(&response) }
     };
     request.reply_in_turns(&services.io, respond(body, results, request.version).map(Some), reply).await
+}
+
+/// The version in which brokers ask for reports.
+const REPORT_VERSION: i16 = 7;
+
+/// Reports on the local logs, whatever their roles are.
+async fn report(
+    services: &Rc<DataServices>,
+    request: &Request,
+    body: full::ListOffsetsRequest,
+) -> full::ListOffsetsResponse {
+    let (image, access) = (services.metadata.snapshot(), request.access(&services.authorizer));
+    let (mut topics, mut turns) = (Vec::new(), Turns::new(&services.io));
+    let (mut refusals, mut routed) = (Vec::new(), Vec::new());
+    let is_broker = access.would_allow(Operation::ClusterAction, ResourceKind::Cluster, CLUSTER);
+    for topic in &body.topics {
+        let is_allowed = is_broker || access.allows_topic(Operation::Describe, &topic.name);
+        for partition in &topic.partitions {
+            turns.step().await;
+            let id = match image.partition(&topic.name, partition.partition_index) {
+                _ if !is_allowed => Err(ResponseError::TopicAuthorizationFailed),
+                id => id.ok_or(ResponseError::UnknownTopicOrPartition),
+            };
+            refusals.push(id.err());
+            routed.extend(id.map(|id| (services.owning_shard(id), id)));
+        }
+    }
+    let reports = scatter(services, routed, |there, ids: Vec<PartitionId>| async move {
+        let reports = ids.into_iter().map(|id| Ok(there.replicas.log_report(id)?.response(id.index)));
+        reports.collect_in_turns(&there.io).await
+    });
+    let (mut reports, mut refusals) = (reports.await.into_iter(), refusals.into_iter());
+    for topic in body.topics {
+        let partitions = topic.partitions.iter().zip(refusals.by_ref()).map(|(partition, refusal)| {
+            let report = refusal.map_or_else(|| reports.next().flatten(), |error| Some(Err(error)));
+            report.unwrap_or(Err(ResponseError::NotLeaderOrFollower)).unwrap_or_else(|error| {
+                let response = full::list_offsets_response::ListOffsetsPartitionResponse::default();
+                response.with_partition_index(partition.partition_index).with_error_code(error.code())
+            })
+        });
+        let response = full::list_offsets_response::ListOffsetsTopicResponse::default();
+        topics.push(response.with_partitions(partitions.collect()).with_name(topic.name));
+    }
+    full::ListOffsetsResponse::default()
+        .with_topics(topics)
+        .with_unknown_tagged_field(PEER_TAG, bytes::Bytes::new())
 }
 
 /// The oldest version that `kafka-protocol` supports.
@@ -204,11 +261,7 @@ async fn plan(
             } else if repeated.contains(&(topic.name.clone(), index)) {
                 Err(ResponseError::InvalidRequest)
             } else {
-                let supported = match partition.timestamp {
-                    DELETED_END if is_debugging => Ok(()),
-                    timestamp => check_timestamp(timestamp, version.max(OLDEST)),
-                };
-                supported.and_then(|()| {
+                check_timestamp(partition.timestamp, version.max(OLDEST)).and_then(|()| {
                     image.partition(&topic.name, index).ok_or(ResponseError::UnknownTopicOrPartition)
                 })
             };
@@ -288,10 +341,6 @@ async fn run_queries(services: Rc<DataServices>, queries: Vec<Query>) -> Vec<Out
 async fn run_query(services: &DataServices, query: Query, deadline: Option<Monotonic>) -> Outcome {
     let is_led = !query.is_debugging || services.replicas.is_leader(query.partition);
     let refusal = |error| services.replicas.role_error(query.partition, query.current_leader_epoch, error);
-    if query.timestamp == DELETED_END && !is_led && services.replicas.may_be_on_missing_disk(query.partition)
-    {
-        return Ok(Some(QueryResult { offset: ON_MISSING_DISK, timestamp: DELETED_END, leader_epoch: -1 }));
-    }
     let log = match is_led {
         true => services.replicas.leader_log(query.partition).map_err(refusal)?,
         false => match services.replicas.local_log(query.partition)? {
@@ -323,10 +372,6 @@ async fn run_query(services: &DataServices, query: Query, deadline: Option<Monot
             }));
         }
         EARLIEST => return Ok(Some(at(log.log_start().get()))),
-        DELETED_END => {
-            let LogStart { offset, leader_epoch } = services.replicas.deleted_end(&log);
-            return Ok(Some(QueryResult { offset, timestamp: DELETED_END, leader_epoch }));
-        }
         EARLIEST_LOCAL => return Ok(Some(at(log.local_start().get()))),
         LATEST_TIERED | EARLIEST_PENDING_UPLOAD => {
             let image = services.metadata.image();
@@ -377,6 +422,9 @@ async fn look_up(
                 if let Some(suppressed) = WARNINGS.due(&error, services.io.cached_now()) {
                     let partition = log.name();
                     tracing::warn!(%partition, timestamp, suppressed, "Failed to look up an offset by timestamp: {error}");
+                }
+                if let ReadError::Corrupt(corruption) = &error {
+                    services.replicas.report_corruption(log.id(), corruption.offset, corruption);
                 }
                 errors::of_read(&error)
             })?;

@@ -264,11 +264,16 @@ async fn plan(
                 continue;
             }
         };
+        let topic_id = image.topic(&name).map(|topic| topic.id).unwrap_or_default();
         for partition in partitions {
             let refusal = refusal(image, &name, partition, metadata_max);
             codes.push(refusal.map(|refusal| refusal.code()));
             if refusal.is_none() {
-                commits.push((name.clone(), partition.index, committed(partition, now_ms, expire_ms)));
+                commits.push((
+                    name.clone(),
+                    partition.index,
+                    committed(partition, topic_id, now_ms, expire_ms),
+                ));
             }
         }
     }
@@ -310,7 +315,12 @@ fn refusal(
     (too_large || metadata.len() > STRING_BYTES_MAX).then_some(ResponseError::OffsetMetadataTooLarge)
 }
 
-fn committed(partition: &CommitPartition<'_>, now_ms: i64, expire_ms: Option<i64>) -> CommittedOffset {
+fn committed(
+    partition: &CommitPartition<'_>,
+    topic_id: Uuid,
+    now_ms: i64,
+    expire_ms: Option<i64>,
+) -> CommittedOffset {
     let metadata = partition.metadata.unwrap_or_default();
     CommittedOffset {
         offset: partition.offset,
@@ -323,6 +333,7 @@ fn committed(partition: &CommitPartition<'_>, now_ms: i64, expire_ms: Option<i64
         },
         commit_ms: if partition.commit_ms == -1 { now_ms } else { partition.commit_ms },
         expire_ms,
+        topic_id,
     }
 }
 

@@ -314,6 +314,7 @@ mod tests {
             metadata: StrBytes::from_static_str("note"),
             commit_ms: 0,
             expire_ms: None,
+            topic_id: uuid::Uuid::nil(),
         };
         let topic = StrBytes::from_static_str;
         vec![

@@ -1,5 +1,6 @@
 //! ApiVersions (key 18), versions 0 to 5: returns the APIs that this broker offers (`super::table`) and the feature levels.
-//! Under KRaft controllers the levels are those of the cluster. Only a Thalweg replica fetcher learns of the feature for fetching ahead.
+//! Under KRaft controllers the levels are those of the cluster. Only a Thalweg replica fetcher learns of the feature for fetching ahead,
+//! and only the probe of another broker gets a health report.
 //!
 //! The response header never has tagged fields (KIP-511). A request above the maximum version gets a version 0 response
 //! with UNSUPPORTED_VERSION and only the versions of ApiVersions, and the client retries. From version 5 a client may
@@ -14,12 +15,13 @@ use kafka_protocol::error::ResponseError;
 use thalweg_messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use thalweg_messages::{ApiVersionsRequest, ApiVersionsResponse};
 use thalweg_metadata::{Dialect, FeatureLevel, FeatureRange, Forwarding, MetadataImage};
-use thalweg_replication::{FETCH_AHEAD_FEATURE, FETCHER_SOFTWARE};
+use thalweg_replication::{FETCH_AHEAD_FEATURE, FETCHER_SOFTWARE, PEER_TAG, PROBE_SOFTWARE};
 
 use super::table::Quorum;
 use super::{
     APIS, Api, AuthenticationServices, Handler, HandlerFuture, Reply, Request, RequestError, encode_reply,
 };
+use crate::authorizer::{CLUSTER, Operation, ResourceKind};
 
 pub(crate) static API: Api = Api {
     key: 18,
@@ -36,6 +38,7 @@ const SOFTWARE_FROM: i16 = 3;
 const LEVEL_0_FROM: i16 = 4;
 /// First version whose clients get the dialect of Kafka 4.4.0.
 const KAFKA4_DIALECT_FROM: i16 = 5;
+const PROBE_VERSION: i16 = 3;
 const NO_NODE: i32 = -1;
 
 /// At level 2 the epoch of a producer rises with each transaction (KIP-890).
@@ -48,6 +51,13 @@ async fn handle(services: Rc<AuthenticationServices>, request: Request) -> Resul
         request.client.dialect.set(Dialect::Kafka4);
     }
     let image = services.metadata.image();
+    if &*body.client_software_name == PROBE_SOFTWARE
+        && let Some(report) = services.replicas.health_report().filter(|_| is_broker(&services, &request))
+    {
+        let response = kafka_protocol::messages::ApiVersionsResponse::default()
+            .with_unknown_tagged_field(PEER_TAG, report);
+        return request.reply_as(&response, PROBE_VERSION, false);
+    }
     let response = match check(&body, request.version, &image.broker.cluster_id, image.broker.id) {
         Ok(()) => {
             let quorum = Quorum::of(&image.config, &*services.control_plane);
@@ -62,6 +72,14 @@ async fn handle(services: Rc<AuthenticationServices>, request: Request) -> Resul
         Err(error) => ApiVersionsResponse { error_code: error.code(), ..Default::default() },
     };
     request.reply_as(&response, request.version, false)
+}
+
+/// Whether the request may be another broker's probe. The report names brokers, which a client that has not logged in must not learn.
+fn is_broker(services: &AuthenticationServices, request: &Request) -> bool {
+    let access = request.access(&services.authorizer);
+    request.version == PROBE_VERSION
+        && request.client.session.is_established()
+        && access.would_allow(Operation::ClusterAction, ResourceKind::Cluster, CLUSTER)
 }
 
 fn check(

@@ -180,7 +180,11 @@ async fn delete(services: &DataServices, id: PartitionId, before: i64) -> Delete
         ReadError::Corrupt(_) => ResponseError::KafkaStorageError,
         error => errors::of_read(&error),
     })?;
-    Ok((start, leader_epoch))
+    // The followers must keep the records that this log has only lost.
+    Ok((
+        if before >= 0 && services.replicas.is_trimmed(&log) { before.min(start) } else { start },
+        leader_epoch,
+    ))
 }
 
 fn result(index: i32, response: QueryResult) -> DeleteRecordsPartitionResult {

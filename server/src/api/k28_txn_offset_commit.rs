@@ -63,9 +63,10 @@ async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<R
                     .clone()
                     .and_then(|name| refusal(&image, &name, partition, metadata_max).map_or(Ok(name), Err));
                 codes.push(checked.as_ref().err().map(ResponseError::code));
-                commits.extend(
-                    checked.map(|name| (name, partition.partition_index, committed(partition, now_ms))),
-                );
+                commits.extend(checked.map(|name| {
+                    let topic_id = image.topic(&name).map(|topic| topic.id).unwrap_or_default();
+                    (name, partition.partition_index, committed(partition, topic_id, now_ms))
+                }));
             }
         }
     }
@@ -153,7 +154,11 @@ fn refusal(
     (too_large || metadata.len() > STRING_BYTES_MAX).then_some(ResponseError::OffsetMetadataTooLarge)
 }
 
-fn committed(partition: &TxnOffsetCommitRequestPartition, now_ms: i64) -> CommittedOffset {
+fn committed(
+    partition: &TxnOffsetCommitRequestPartition,
+    topic_id: uuid::Uuid,
+    now_ms: i64,
+) -> CommittedOffset {
     // Copied, so that the stored offset does not keep the request frame alive.
     let metadata = partition.committed_metadata.as_deref().unwrap_or_default().to_owned();
     CommittedOffset {
@@ -162,6 +167,7 @@ fn committed(partition: &TxnOffsetCommitRequestPartition, now_ms: i64) -> Commit
         metadata: StrBytes::from_string(metadata),
         commit_ms: now_ms,
         expire_ms: None,
+        topic_id,
     }
 }
 

@@ -12,7 +12,7 @@ use thalweg_coordinator::{GroupCoordinator, ShareCoordinator, TransactionCoordin
 use thalweg_engine_core::reactor::Io;
 use thalweg_metadata::{Alteration, AlterationError, Caller, ChangeError, ControlPlane, Metadata, Pending};
 use thalweg_replication::ReplicaManager;
-use thalweg_runtime::{InTurns, Shard};
+use thalweg_runtime::{InTurns, Shard, SlowWaits};
 use thalweg_share::SharePartitions;
 use thalweg_statistics::refused_writes::RefusedWrites;
 use thalweg_statistics::{Counters, Statistics};
@@ -38,6 +38,8 @@ pub(crate) struct DataServices {
     /// Verifies that a partition belongs to its producer's transaction.
     pub(crate) transactions: Rc<TransactionCoordinator>,
     pub(crate) conversions: Conversions,
+    /// Limits how long a Produce request waits for the disk.
+    pub(crate) commit_waits: SlowWaits,
     /// Shared with the connections, because a session moves with its connection.
     pub(crate) fetch_sessions: Rc<FetchSessions>,
     pub(crate) response_memory: Rc<ResponseMemory>,
@@ -137,6 +139,9 @@ pub(crate) struct AuthenticationServices {
     /// Holds the SCRAM credentials and the delegation tokens.
     pub(crate) metadata: Arc<Metadata>,
     pub(crate) login_pace: LoginPace,
+    /// These two answer the probes of other brokers.
+    pub(crate) authorizer: Authorizer,
+    pub(crate) replicas: Rc<ReplicaManager>,
     /// Decides which APIs and features are advertised.
     pub(crate) control_plane: Rc<dyn ControlPlane>,
 }

@@ -46,6 +46,7 @@ fn source() -> (Rig, Source) {
             metadata: text(""),
             commit_ms: 0,
             expire_ms: None,
+            topic_id: uuid::Uuid::nil(),
         };
         let nobody = Identity { generation: -1, ..Identity::default() };
         commit(&shard.groups, text(GROUP), nobody, vec![(text("busy"), 0, offset)], 9).await.unwrap();

@@ -287,6 +287,12 @@ impl BrokerInstance {
         // Keep the host alive until the end, since requests that are being drained may still need it.
         let host = host::new(shard, startup, readiness);
         let departure = &self.context.identity.marks.departure;
+        if !self.control_plane.replicates()
+            && let Some(left_ms) = departure.left_ms()
+        {
+            on_all_shards(shard, move |there| async move { there.transactions.leave_to_cluster(left_ms) })
+                .await;
+        }
         let served = match departure.settle(&shard.replicas, self.control_plane.replicates()).await {
             Ok(()) => shard.lifecycle.run(Rc::clone(&host)).await,
             refused => refused,

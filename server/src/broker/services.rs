@@ -234,6 +234,7 @@ impl Backend {
         let statistics = Statistics::if_enabled(&shard.io, &shared.config, &shared.metadata);
         Handlers {
             data: shard.register(DataServices {
+                commit_waits: thalweg_runtime::SlowWaits::default(),
                 shard: Rc::clone(shard),
                 config: config(),
                 metadata: metadata(),
@@ -286,6 +287,8 @@ impl Backend {
                 config: config(),
                 metadata: metadata(),
                 login_pace: LoginPace::default(),
+                authorizer: authorizer(shared),
+                replicas: Rc::clone(&self.replicas),
                 control_plane: Rc::clone(&self.control_plane),
             }),
             inter_broker: Rc::new(InterBrokerServices {

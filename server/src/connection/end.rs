@@ -77,6 +77,7 @@ impl End {
             }
             End::Dispatch(DispatchError::Size { name, .. }) => Some(format!("size of {name}")),
             End::Frame(_) => Some("size".to_owned()),
+            End::Dispatch(DispatchError::CutOff { .. }) => Some("cut off".to_owned()),
             End::Dispatch(DispatchError::Header(_)) => Some("header".to_owned()),
             End::Request { failed, .. } => Some(failed.api.to_owned()),
             End::Login(_) | End::ForeignProtocol(_) | End::Stalled | End::SlowReader | End::NoMetadata => {

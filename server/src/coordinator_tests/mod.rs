@@ -200,7 +200,14 @@ fn long_topic() -> StrBytes {
 }
 
 fn committed(metadata: &str) -> CommittedOffset {
-    CommittedOffset { offset: 7, leader_epoch: -1, metadata: text(metadata), commit_ms: 0, expire_ms: None }
+    CommittedOffset {
+        offset: 7,
+        leader_epoch: -1,
+        metadata: text(metadata),
+        commit_ms: 0,
+        expire_ms: None,
+        topic_id: uuid::Uuid::nil(),
+    }
 }
 
 /// A batch of 500 tombstones can exceed the topic's size limit. If only the last, smaller batch were stored

@@ -126,8 +126,8 @@ mod tests {
     use super::*;
     use crate::api::APIS;
 
-    /// The APIs without an ACL check: those used before authentication, and the one that only a token's HMAC authorizes.
-    const OPEN: &[&str] = &["SaslHandshake", "ApiVersions", "SaslAuthenticate", "RenewDelegationToken"];
+    /// The APIs without an ACL check: those of a login, and the one that only a token's HMAC authorizes. ApiVersions has one for probes.
+    const OPEN: &[&str] = &["SaslHandshake", "SaslAuthenticate", "RenewDelegationToken"];
 
     #[test]
     fn every_api_checks_a_permission() {

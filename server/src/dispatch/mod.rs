@@ -115,6 +115,11 @@ pub(crate) enum DispatchError {
          (client id {client_id:?})"
     )]
     Size { name: &'static str, bytes: usize, limit: usize, client_id: String },
+    #[error(
+        "this broker is cut off from its cluster, so its response to {name} may be outdated. The client should ask another broker \
+         (client id {client_id:?})"
+    )]
+    CutOff { name: &'static str, client_id: String },
 }
 
 /// Kafka's name for an API, whether or not it is supported.
@@ -163,6 +168,18 @@ pub(crate) fn needs_metadata(api: &Api) -> bool {
     INDEPENDENT.iter().all(|independent| independent.key != api.key)
 }
 
+/// Whether a broker that is cut off can refuse a request partition by partition. For any other it closes the connection, which makes every
+/// client turn to another broker.
+fn checks_leadership(api: &Api) -> bool {
+    let apis = [
+        &api::k00_produce::API,
+        &api::k01_fetch::API,
+        &api::k02_list_offsets::API,
+        &api::k23_offset_for_leader_epoch::API,
+    ];
+    apis.iter().any(|checking| checking.key == api.key)
+}
+
 /// Creates the future that handles `frame`. It does nothing until it is polled.
 ///
 /// # Errors
@@ -191,6 +208,9 @@ pub(crate) fn start(
             true => DispatchError::SessionExpired { name, client_id },
             false => DispatchError::Unauthenticated { name, client_id },
         });
+    }
+    if dispatcher.handlers.data.replicas.cannot_vouch() && needs_metadata(api) && !checks_leadership(api) {
+        return Err(DispatchError::CutOff { name: api.name, client_id: client_id_of(&frame) });
     }
     let header = RequestHeader::parse(&frame)?;
     if let Some(statistics) = &dispatcher.handlers.data.statistics {

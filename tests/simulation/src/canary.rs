@@ -21,11 +21,11 @@ thalweg_engine_core::canaries! {
     /// The safety rules that scenarios disable. Each is described in the `canary.rs` of the crate that has it.
     pub enum Rule {
         AcknowledgedBeforeStored, DamagedReplicaLeads, DeleteRecordsOnLeaderOnly, DeletionErasesEpoch,
-        ElectedReplicaCountsAsNew, EmptyEpochKept, EmptyReplicaLeads, EpochChangeFailsWrites,
+        DisplacedLogGivenUp, ElectedReplicaCountsAsNew, EmptyEpochKept, EmptyReplicaLeads, EpochChangeFailsWrites,
         FirstBatchReplicatedEarly, FollowerRunsAhead, FullDiskLeads, HighWatermarkIgnoresMinIsr, HighWatermarkPassesLeader,
         InFlightRecordsSkipped, InitializationKeepsEpoch, IsrShrinksBeforeCommit, LateMarkerAccepted,
         LateRequestApplied, LatestOffsetGoesBack, MarkersBeforeReplication, MissingSegmentsCountAsDeleted,
-        NewReplicaCountsAsLost, PartitionAssignedBeforeRevoked, ProducerStateNotRebuilt, ReassignmentCompletedWithoutLog,
+        NewReplicaCountsAsLost, PartitionAssignedBeforeRevoked, ProducerStateNotRebuilt, PurgedTombstonesMissed, ReassignmentCompletedWithoutLog,
         ReceivedCountsAsStored, RestartedLeaderKeepsEpoch, RetentionWithDefaults, RetryConfirmedFromMemory,
         SettingsOverwritten, SoleIsrMemberReplicatesEarly, StaleDeletionMarkKept, StaleProgressJoinsIsr,
         StrayRenameNotRetried, SuccessorKeepsDeletedRecords, UnclearProposalForgotten, UnknownTopicIsDeleted,

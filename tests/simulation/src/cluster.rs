@@ -340,6 +340,32 @@ impl Cluster {
         disk.put_file(&path, &bytes[..used / 2]).expect("a file can be replaced");
     }
 
+    /// Removes the oldest segment of a partition from the disk of a stopped broker, unless it is the only one. Returns the offset at which
+    /// the next one begins.
+    pub fn remove_first_segment(&self, id: i32, directory: &Path) -> Option<i64> {
+        let next_base = self.segment_bases(id, directory).get(1).copied()?;
+        let is_older = |name: &str| {
+            name.get(..20).and_then(|base| base.parse().ok()).is_some_and(|base: i64| base < next_base)
+        };
+        for file in
+            self.disk(id).driver().list_dir(directory).ok()?.iter().filter(|file| is_older(&file.name))
+        {
+            self.disk(id).remove(directory.join(&file.name)).expect("a listed file");
+        }
+        Some(next_base)
+    }
+
+    pub fn segment_bases(&self, id: i32, directory: &Path) -> Vec<i64> {
+        let files = self.disk(id).driver().list_dir(directory).unwrap_or_default();
+        files.iter().filter_map(|file| file.name.strip_suffix(".log")?.parse().ok()).collect()
+    }
+
+    /// Whether a running broker knows that its log starts after records that nobody has deleted.
+    pub fn is_trimmed(&self, id: i32, log: &Log) -> bool {
+        let shards = self.machine(id).borrow().process.as_ref().map(BrokerProcess::shards);
+        shards.iter().flatten().any(|shard| shard.storage.standing(log.id()).is_trimmed(log.log_start()))
+    }
+
     /// The logs that a running broker has open.
     pub fn logs(&self, id: i32) -> Vec<Rc<Log>> {
         let shards = self.machine(id).borrow().process.as_ref().map(BrokerProcess::shards);
@@ -356,10 +382,12 @@ impl Cluster {
         self.logs(id).into_iter().find(|log| log.name() == partition)
     }
 
-    /// Whether a running broker has detected that its log is an older copy, and has not yet led or followed with it.
-    pub fn is_rewound(&self, id: i32, log: &Log) -> bool {
+    /// Whether a running broker has detected that its log is an older or unfinished copy, and so does not lead with it.
+    pub fn is_incomplete(&self, id: i32, log: &Log) -> bool {
         let shards = self.machine(id).borrow().process.as_ref().map(BrokerProcess::shards);
-        shards.iter().flatten().any(|shard| shard.storage.is_rewound(log.id()))
+        shards.iter().flatten().any(|shard| {
+            shard.storage.standing(log.id()).is_incomplete || shard.storage.aside(log.id()).is_some()
+        })
     }
 
     /// The number of partitions in which a follower has fetched batches that `leader` has not committed.

@@ -198,9 +198,12 @@ impl Plan {
         let is_kraft = control_plane == ControlPlane::Kraft;
         let possible = Fault::ALL.into_iter().chain(Fault::OF_QUORUM.into_iter().filter(|_| is_kraft));
         let loses_records = !is_durable && !is_tiered && prng.chance(0.4);
+        let has_share_group = prng.chance(0.4) && !loses_records;
         let possible = possible.filter(|fault| match fault {
             // With `os`, recovery cannot tell a missing end from a power loss.
             Fault::DiskDamaged => is_durable,
+            // A share group would skip the records while a trimmed replica leads. A tiered log has them in the store.
+            Fault::DiskTrimmed => !is_tiered && !loses_records && !has_share_group,
             Fault::PowerLossEverywhere => is_durable || loses_records,
             // Under Kafka 3.2.0's controller, the only ISR member would assign offsets twice in one epoch.
             Fault::RestartMissed => is_kraft || !loses_records,
@@ -241,7 +244,7 @@ impl Plan {
                 ("log.segment.bytes", prng.pick(&["2000", "10000", "1000000"]).to_owned()),
             ],
             has_consumer_group: prng.chance(0.4),
-            has_share_group: prng.chance(0.4) && !loses_records,
+            has_share_group,
             has_compacted_topic: prng.chance(0.4),
             has_large_records: prng.chance(0.2),
             tiering: None,

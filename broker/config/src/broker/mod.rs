@@ -155,6 +155,8 @@ pub struct BrokerConfig {
     pub retention_check_interval: Duration,
     /// `replica.lag.time.max.ms`.
     pub replica_lag_max: Duration,
+    /// `broker.probe.timeout.ms`. Zero turns the probes off.
+    pub probe_timeout: Duration,
     pub follower: FollowerConfig,
     /// Whether `replica.selector.class` sends consumers to a replica in their rack.
     pub has_rack_aware_selector: bool,

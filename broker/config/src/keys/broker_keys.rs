@@ -19,6 +19,7 @@ pub(crate) static BROKER_KEYS: &[Key] = &[
     Key::new("auto.leader.rebalance.enable", Kind::Boolean, Some("true"), "Whether the controller of a cluster periodically moves leadership back to the preferred leaders."),
     Key::new("broker.id", Kind::Int, Some("-1"), "The id of this broker. With -1, the broker uses the id stored in log.dirs or generates one."),
     Key::new("broker.id.generation.enable", Kind::Boolean, Some("true"), "Whether a broker id may be generated."),
+    Key::new("broker.probe.timeout.ms", Kind::Int, Some("1500"), "In a cluster: a broker that has not responded to the probes of most others for this long leaves the ISRs and loses its leaderships, before its session expires. 0 turns the probes off, and with them the failover from a slow disk.").check(Check::Min(0)),
     Key::new("broker.rack", Kind::String, None, "The rack of this broker, as reported to clients."),
     Key::new("cache.bytes", Kind::Long, Some("268435456"), "Memory for partition tails, indexes and the list of validated batches, in total for all shards. Older records are cached only by the page cache. If it is not set, it is at most a quarter of the machine's memory or of the container's limit.").check(Check::Min(16_777_216)),
     Key::new("cluster.controller.enable", Kind::Boolean, Some("true"), "Whether this broker may become the controller of its cluster."),

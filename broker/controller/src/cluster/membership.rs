@@ -3,6 +3,7 @@
 //! Every task here reads ZooKeeper again whenever something may have changed, so the order of events does not matter.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -23,7 +24,7 @@ use super::joining::{JoinOptions, await_no_conflict};
 use super::session_store::SessionStore;
 use super::tokens::TokenNotifications;
 use crate::bounds::{REGISTRATION_BACKOFF, ZOOKEEPER_CLOSE_MAX, ZOOKEEPER_LOG_REPEAT_INTERVAL};
-use crate::controller::{ActiveController, Candidate};
+use crate::controller::{ActiveController, Candidate, depose};
 use crate::disks::DISKS;
 use crate::error::ClusterError;
 use crate::node::{self, BrokerNode, ControllerNode, LogDirEventNode, path};
@@ -185,6 +186,23 @@ impl Cluster {
         change(&mut connection_state);
         self.connection_state.set(connection_state);
         self.contact_changes.notify_all();
+    }
+
+    /// Sets the brokers that should not lead, and whether this one should let others become the controller.
+    pub(crate) fn set_health(&self, demoted: BTreeSet<i32>, is_isolated: bool) {
+        self.candidate.set_health(demoted, is_isolated);
+    }
+
+    /// Ends the term of `controller`, if that is still the controller. An election follows.
+    pub(crate) async fn depose(&self, controller: i32) {
+        match depose(&self.zk, controller).await {
+            Ok(true) => tracing::warn!(
+                event = "controller_deposed",
+                "The controller, broker {controller}, does not respond to the other brokers. They elect a new one."
+            ),
+            Ok(false) => (),
+            Err(error) => tracing::debug!("Failed to end the term of controller {controller}: {error}"),
+        }
     }
 
     /// The active controller, if it runs on this broker.

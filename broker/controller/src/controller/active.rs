@@ -56,6 +56,8 @@ struct PendingReads {
     /// The marker node that `__consumer_offsets` has records which not every broker can read.
     group_records: Cell<bool>,
     members: Cell<bool>,
+    /// The brokers that should not lead, if they have changed.
+    demoted: Cell<Option<BTreeSet<i32>>>,
     /// The controller epoch, to check that this broker is still the controller.
     election: Cell<bool>,
     /// The two nodes in which tools request reassignments and preferred leader elections.
@@ -153,6 +155,12 @@ impl ActiveController {
                 None => return,
             },
         }
+        self.work.notify_all();
+    }
+
+    /// Sets the brokers that should not lead, although they are registered.
+    pub(super) fn demote(&self, brokers: BTreeSet<i32>) {
+        self.unread.demoted.set(Some(brokers));
         self.work.notify_all();
     }
 
@@ -281,6 +289,9 @@ impl ActiveController {
         }
         if self.unread.brokers.replace(false) {
             self.read_brokers().await?;
+        }
+        if let Some(demoted) = self.unread.demoted.take() {
+            self.state.borrow_mut().set_demoted(demoted);
         }
         if self.unread.group_records.replace(false) {
             self.read_group_records_mark().await?;

@@ -1,6 +1,7 @@
 //! Takes part in the controller election whenever there is no controller, and runs the active controller after winning.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ use thalweg_runtime::first_of;
 
 use super::active::{ActiveController, Resigned};
 use super::fence::Fence;
-use crate::bounds::{CONTROLLER_BACKOFF, ELECTION_DELAY_AFTER_EXPIRY};
+use crate::bounds::{CONTROLLER_BACKOFF, DEPOSITION_INTERVAL, ELECTION_DELAY_AFTER_EXPIRY};
 use crate::node::path;
 use crate::stale::Stale;
 
@@ -26,6 +27,10 @@ pub(crate) struct Candidate {
     pub(crate) allows_unclean: Rc<Cell<bool>>,
     /// How this broker's settings replicate the internal topics.
     pub(crate) internal_topics: RefCell<Vec<InternalReplication>>,
+    /// The brokers that should not lead.
+    demoted: RefCell<BTreeSet<i32>>,
+    /// This broker does not reach most others.
+    is_isolated: Cell<bool>,
     active: RefCell<Option<Rc<ActiveController>>>,
     /// The number of unclean leader elections in this broker's earlier controller epochs.
     earlier_unclean_elections: Cell<u64>,
@@ -38,6 +43,8 @@ impl Candidate {
             vacant: Stale::default(),
             allows_unclean: Rc::default(),
             internal_topics: RefCell::default(),
+            demoted: RefCell::default(),
+            is_isolated: Cell::new(false),
             active: RefCell::default(),
             earlier_unclean_elections: Cell::new(0),
         }
@@ -46,6 +53,14 @@ impl Candidate {
     /// The active controller, if it runs on this broker.
     pub(crate) fn active(&self) -> Option<Rc<ActiveController>> {
         self.active.borrow().clone()
+    }
+
+    pub(crate) fn set_health(&self, demoted: BTreeSet<i32>, is_isolated: bool) {
+        self.is_isolated.set(is_isolated);
+        if *self.demoted.borrow() != demoted {
+            self.active().inspect(|active| active.demote(demoted.clone()));
+            self.demoted.replace(demoted);
+        }
     }
 
     pub(crate) fn statistics(&self) -> ControllerStatistics {
@@ -78,6 +93,9 @@ impl Candidate {
                 self.vacant.mark();
                 continue;
             }
+            if self.is_isolated.get() {
+                io.sleep(DEPOSITION_INTERVAL).await;
+            }
             match Fence::elect(zk, id, io.wall_clock_ms()).await {
                 Ok(None) => {}
                 Ok(Some(fence)) => {
@@ -90,6 +108,7 @@ impl Candidate {
                     let active =
                         ActiveController::new(io, zk, id, self.config, fence, connector, allows_unclean);
                     active.state.borrow_mut().set_internal_topics(self.internal_topics.borrow().clone());
+                    active.demote(self.demoted.borrow().clone());
                     self.active.replace(Some(Rc::clone(&active)));
                     let watch = async {
                         loop {

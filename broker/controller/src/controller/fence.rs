@@ -104,3 +104,22 @@ impl Fence {
         }
     }
 }
+
+/// Removes `/controller` if it names `controller`, and returns whether it has. The next election then fences that one.
+///
+/// # Errors
+/// As [`StoreError`].
+pub(crate) async fn depose(zk: &Session, controller: i32) -> Result<bool, StoreError> {
+    // In this order, an election between the reads fails the check.
+    let Some(epoch) = zk.exists(path::CONTROLLER_EPOCH, false).await? else { return Ok(false) };
+    let named = zk.get(path::CONTROLLER, false).await?;
+    let named = named.and_then(|(data, _)| node::read::<ControllerNode>(path::CONTROLLER, &data).ok());
+    if named.is_none_or(|node| node.brokerid != controller) {
+        return Ok(false);
+    }
+    match zk.multi(&[Op::check(path::CONTROLLER_EPOCH, epoch.version), Op::delete(path::CONTROLLER)]).await {
+        Ok(_) => Ok(true),
+        Err(failure) if matches!(failure.error, StoreError::NoNode | StoreError::BadVersion) => Ok(false),
+        Err(failure) => Err(failure.error),
+    }
+}

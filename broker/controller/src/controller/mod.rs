@@ -14,6 +14,7 @@
 //! - The leader epoch is bumped whenever a replica's broker registers again, so that no epoch has two
 //!   histories and requests about an earlier incarnation are fenced (KAFKA-14139).
 //! - A delayed request cannot bring a stopping or offline replica back into the ISR (KIP-841).
+//! - Leadership moves away from a registered broker that the probes of the others have found ill.
 //! - When the last members of an ISR fail together, all of them stay in it.
 //! - No replica is removed from an ISR in favor of a leader that has not confirmed that it still has the log (KIP-966).
 //! - Once `__consumer_offsets` has records of consumer groups (KIP-848) or share groups, only brokers that
@@ -39,5 +40,6 @@ mod topics;
 pub(crate) use active::ActiveController;
 pub(crate) use assignment::Assignment;
 pub(crate) use candidate::Candidate;
+pub(crate) use fence::depose;
 pub(crate) use state::{Election, ReassignmentError};
 pub use topics::TopicError;

@@ -13,6 +13,9 @@ pub(super) struct Broker {
     pub node: BrokerNode,
     /// The broker is in controlled shutdown: it keeps only the partitions that no other broker can take over.
     pub stopping: bool,
+    /// The other brokers' probes have found it ill, so it leads only if no other ISR member can. Leaders remove it from their ISRs, because
+    /// they know how many members those need.
+    pub is_demoted: bool,
 }
 
 pub(super) type Brokers = BTreeMap<i32, Broker>;
@@ -158,7 +161,8 @@ impl Partition {
     fn first(&self, brokers: &Brokers, controller_epoch: i32) -> Option<Leadership> {
         let replicas = self.assigned.replicas.iter().copied();
         let isr: Vec<i32> = replicas.filter(|id| self.is_available(*id, brokers)).collect();
-        let leader = *isr.iter().find(|id| self.can_read(**id, brokers)).filter(|_| !self.is_unreadable)?;
+        let able = isr.iter().copied().filter(|id| self.can_read(*id, brokers));
+        let leader = healthiest(able, brokers).filter(|_| !self.is_unreadable)?;
         let as_of = latest_registration(brokers);
         let new_replicas = isr.clone();
         Some(Leadership {
@@ -177,9 +181,9 @@ impl Partition {
     fn elected(&self, now: &Leadership, brokers: &Brokers) -> Option<(i32, Vec<i32>)> {
         let restarted = |id: &i32| self.has_restarted(*id, brokers);
         let eligible = self.eligible(now, brokers);
-        let mut candidates = std::iter::once(&now.leader).chain(&self.assigned.replicas);
-        let Some(&leader) = candidates.find(|id| eligible.contains(id) && self.can_read(**id, brokers))
-        else {
+        let candidates = std::iter::once(now.leader).chain(self.assigned.replicas.iter().copied());
+        let able = candidates.filter(|id| eligible.contains(id) && self.can_read(*id, brokers));
+        let Some(leader) = healthiest(able, brokers) else {
             // Keep the whole ISR: each member has all acknowledged records, so the first to return can lead.
             return Some((-1, now.isr.clone()));
         };
@@ -218,8 +222,10 @@ impl Partition {
     /// A preferred leader election, if the preferred replica can lead and is not the leader yet.
     pub(super) fn preferred(&self, brokers: &Brokers, controller_epoch: i32) -> Option<Leadership> {
         let (now, first) = (self.leadership.as_ref()?, *self.assigned.replicas.first()?);
-        let may_lead =
-            now.isr.contains(&first) && self.is_available(first, brokers) && !self.needs_fencing(brokers);
+        let may_lead = now.isr.contains(&first)
+            && self.is_available(first, brokers)
+            && !self.needs_fencing(brokers)
+            && !is_demoted(first, brokers);
         (may_lead && self.can_read(first, brokers) && now.leader != first && now.leader != -1)
             .then(|| Leadership { leader: first, ..self.next(now, brokers, controller_epoch) })
     }
@@ -279,6 +285,15 @@ impl Partition {
     }
 }
 
+fn is_demoted(id: i32, brokers: &Brokers) -> bool {
+    brokers.get(&id).is_some_and(|broker| broker.is_demoted)
+}
+
+/// The first candidate that is not demoted, or else the first.
+fn healthiest(candidates: impl Iterator<Item = i32>, brokers: &Brokers) -> Option<i32> {
+    candidates.min_by_key(|id| is_demoted(*id, brokers))
+}
+
 fn latest_registration(brokers: &Brokers) -> i64 {
     brokers.values().map(|broker| broker.epoch).max().unwrap_or(0)
 }
@@ -293,6 +308,7 @@ mod tests {
             epoch: epoch.abs(),
             node: BrokerNode::new(&[], None, 0),
             stopping: epoch < 0,
+            is_demoted: false,
         };
         live.iter().map(|(id, epoch)| (*id, broker(*epoch))).collect()
     }
@@ -354,6 +370,18 @@ mod tests {
         assert_eq!(becomes(&led, &[(1, -1), (2, 2)]), Some((2, 6, vec![2])));
         assert_eq!(becomes(&led, &[(1, 1), (2, -2)]), Some((1, 6, vec![1])));
         assert_eq!(becomes(&partition(&[1, 2], 1, &[1]), &[(1, -1), (2, 2)]), None);
+    }
+
+    #[test]
+    fn a_demoted_broker_leads_only_as_the_last_isr_member() {
+        let mut live = brokers(&[(1, 1), (2, 2), (3, 3)]);
+        live.get_mut(&1).unwrap().is_demoted = true;
+        let settled = |leader, isr: &[i32]| {
+            partition(&[1, 2, 3], leader, isr).settled(&live, 2).map(|it| (it.leader, it.isr))
+        };
+        assert_eq!(settled(1, &[1, 3]), Some((3, vec![1, 3])));
+        assert_eq!([settled(1, &[1]), settled(2, &[1, 2])], [None, None]);
+        assert_eq!(partition(&[1, 2], 2, &[2, 1]).preferred(&live, 2), None);
     }
 
     #[test]

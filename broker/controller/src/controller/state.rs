@@ -67,6 +67,8 @@ pub(super) struct State {
     /// The name of the inter-broker listener.
     listener: String,
     brokers: Brokers,
+    /// See [`Broker::is_demoted`].
+    demoted: BTreeSet<i32>,
     members: members::Members,
     topics: BTreeMap<Rc<str>, Topic>,
     index: topic_index::TopicIndex,
@@ -92,6 +94,7 @@ impl State {
             epoch,
             listener,
             brokers: Brokers::new(),
+            demoted: BTreeSet::new(),
             members: members::Members::default(),
             topics: BTreeMap::new(),
             index: topic_index::TopicIndex::default(),
@@ -146,6 +149,17 @@ impl State {
         })
     }
 
+    /// Sets the brokers that should not lead.
+    pub(super) fn set_demoted(&mut self, demoted: BTreeSet<i32>) {
+        self.brokers.iter_mut().for_each(|(id, broker)| broker.is_demoted = demoted.contains(id));
+        let is_affected = |partition: &Partition| {
+            partition.leadership.as_ref().is_some_and(|it| demoted.contains(&it.leader))
+        };
+        let affected = Vec::from_iter(self.names().filter(|(_, it)| is_affected(it)).map(|(name, _)| name));
+        self.unsettled.extend(affected);
+        self.demoted = demoted;
+    }
+
     /// A whole change of the brokers, at once.
     #[cfg(test)]
     pub(super) fn set_brokers(&mut self, found: BTreeMap<i32, (i64, BrokerNode)>) {
@@ -174,7 +188,7 @@ impl State {
         }
         let broker = |(id, (epoch, node)): (i32, (i64, BrokerNode))| {
             let stopping = self.brokers.get(&id).is_some_and(|known| known.epoch == epoch && known.stopping);
-            (id, Broker { epoch, node, stopping })
+            (id, Broker { epoch, node, stopping, is_demoted: self.demoted.contains(&id) })
         };
         self.brokers = found.into_iter().map(broker).collect();
         self.outboxes.retain(|id, _| self.brokers.contains_key(id) && !changed.contains(id));

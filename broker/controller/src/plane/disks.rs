@@ -13,6 +13,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use thalweg_engine_core::format::topic_id;
+use thalweg_engine_core::journal::standing::Standing;
 use thalweg_engine_core::reactor::sync::{Latch, Semaphore};
 use thalweg_lifecycle::bounds::LOG_CHANGES_MAX;
 use thalweg_lifecycle::{FatalError, Identity};
@@ -123,6 +124,7 @@ impl Disks {
             has_crashed: may_refuse && has_crashed,
             is_missing: may_refuse && !record.missing.is_empty(),
             has_foreign_logs: record.has_foreign_logs,
+            is_refusal_final: !may_refuse,
         });
         let compared = record.counter;
         self.stored.set(compared);
@@ -155,7 +157,8 @@ impl Disks {
                 let mut logs = there.storage.logs();
                 logs.retain(|log| dirs.iter().any(|dir| dir == log.volume().dir()));
                 async move {
-                    let marks = logs.iter().map(|log| there.storage.mark_rewound(log.id()));
+                    let marks =
+                        logs.iter().map(|log| there.storage.lower_standing(log.id(), Standing::INCOMPLETE));
                     let marked = join_in_batches(marks, LOG_CHANGES_MAX).await;
                     marked.into_iter().find_map(Result::err).map(|error| error.to_string())
                 }

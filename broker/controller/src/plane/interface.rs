@@ -128,6 +128,11 @@ impl ControlPlane for ZooKeeperPlane {
         Box::pin(async { alter_partition::propose(&self.0, partition, proposal).await })
     }
 
+    fn last_endpoint(&self, broker: i32) -> Pending<'_, Option<thalweg_metadata::Endpoint>> {
+        let read = self.call_store(async move |there| members::last_endpoint(&there, broker).await);
+        Box::pin(async { read.await.ok().flatten() })
+    }
+
     fn report_offline_replicas(&self) -> Pending<'_, Result<(), String>> {
         Box::pin(async {
             let member = &self.0;

@@ -4,13 +4,22 @@
 use std::rc::Rc;
 
 use thalweg_metadata::{
-    Creation, CreationError, CreationFault, InternalTopic, REMOTE_LOG_METADATA_TOPIC, TopicSpec,
+    Creation, CreationError, CreationFault, Endpoint, InternalTopic, REMOTE_LOG_METADATA_TOPIC, TopicSpec,
     UnregistrationError, remote_log_metadata_spec,
 };
 
 use super::member::ClusterMember;
 use super::{tiering, to_controller};
-use crate::bounds::CONTROLLER_REQUEST_TIMEOUT;
+use crate::bounds::{CONTROLLER_REQUEST_TIMEOUT, REFRESH_MAX};
+use crate::members::MembersNode;
+use crate::node::path;
+
+/// A member's inter-broker address, as it was last registered.
+pub(super) async fn last_endpoint(member: &ClusterMember, id: i32) -> Option<Endpoint> {
+    let read = member.io.timeout(REFRESH_MAX, member.cluster.get()?.session().get(path::MEMBERS, false));
+    let (data, _) = read.await.ok()?.ok()??;
+    MembersNode::read(&data).ok()?.brokers.get(&id)?.endpoint(member.context.connector.listener())
+}
 
 /// Handles UnregisterBroker.
 pub(super) async fn unregister(member: &ClusterMember, id: i32) -> Result<(), UnregistrationError> {

@@ -7,6 +7,7 @@
 mod acls;
 mod alter_partition;
 mod disks;
+mod failover;
 mod features;
 mod fencing;
 mod interface;

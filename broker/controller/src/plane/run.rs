@@ -14,8 +14,8 @@ use thalweg_runtime::first_of;
 use super::disks::Disks;
 use super::member::ClusterMember;
 use super::{
-    acls, alter_partition, features, readiness, reconciliation, restore, retention_pause, settings, tiering,
-    to_controller, tokens,
+    acls, alter_partition, failover, features, readiness, reconciliation, restore, retention_pause, settings,
+    tiering, to_controller, tokens,
 };
 use crate::cluster::Cluster;
 
@@ -65,6 +65,7 @@ async fn serve(
     let partitions = describe_logs(member).await;
     host.start_services().await;
     io.spawn("in-sync replicas", alter_partition::run(Rc::clone(member))).detach();
+    io.spawn("failover", failover::run(Rc::clone(member), Rc::clone(cluster), Rc::clone(&replicas))).detach();
     io.spawn("log reconciliation", reconciliation::run(Rc::clone(member))).detach();
     io.spawn("configurations", settings::follow(Rc::clone(member))).detach();
     io.spawn("delegation tokens", tokens::follow(Rc::clone(member))).detach();

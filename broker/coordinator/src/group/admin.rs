@@ -112,8 +112,9 @@ pub async fn fetch_several(
     queries: Vec<(StrBytes, OffsetQuery)>,
 ) -> Vec<Result<Vec<Fetched>, GroupError>> {
     let work = |owner, queries| {
-        let read =
-            |_: &_, partition: &_, group: &_, query, draft| fetch_local(partition, group, query, draft);
+        let read = |groups: &_, partition: &_, group: &_, query, draft| {
+            fetch_local(groups, partition, group, query, draft)
+        };
         let bytes = |fetched: &Vec<Fetched>| fetched.iter().map(fetched_bytes).sum();
         read_each_drafted(owner, queries, |query| Some(query), read, bytes)
     };

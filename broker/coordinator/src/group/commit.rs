@@ -215,7 +215,7 @@ pub async fn fetch(
     let fetched = groups.with_partition(id, move |owner, partition| async move {
         let draft = draft_fetch(&owner, &partition, &group, &query).await;
         let partition = owner.partition(id)?;
-        let fetched = fetch_local(&partition, &group, query, draft);
+        let fetched = fetch_local(&owner, &partition, &group, query, draft);
         owner.wait_until_stored(&partition, &group).await.and(fetched)
     });
     fetched.await
@@ -239,6 +239,7 @@ pub(super) async fn draft_fetch(
 }
 
 pub(super) fn fetch_local(
+    groups: &GroupCoordinator,
     partition: &GroupPartition,
     group: &str,
     query: OffsetQuery,
@@ -250,7 +251,14 @@ pub(super) fn fetch_local(
     {
         group.check_fetch(member_id.as_deref(), *epoch)?;
     }
-    Ok(read_offsets(partition, slot, query, draft))
+    let (is_named, image) = (query.partitions.is_some(), groups.metadata.image());
+    let mut fetched = read_offsets(partition, slot, query, draft);
+    fetched.retain_mut(|(topic, _, committed)| {
+        let orphan =
+            committed.as_mut().ok().and_then(|it| it.take_if(|offset| offset.is_orphaned(topic, &image)));
+        is_named || orphan.is_none()
+    });
+    Ok(fetched)
 }
 
 fn read_offsets(

@@ -14,6 +14,7 @@ use thalweg_protocol::coordinator::RecordError;
 use thalweg_protocol::coordinator::group::Key;
 use thalweg_protocol::wire::Reader;
 use thalweg_runtime::budget::Claimant;
+use uuid::Uuid;
 
 use super::coordinator::{GroupCoordinator, GroupPartition};
 use super::expiry;
@@ -24,6 +25,7 @@ use super::stored::StoredGroup;
 use super::{unsupported, write};
 use crate::bounds::GROUPS_PER_YIELD;
 use crate::offset::CommittedOffset;
+use crate::runtime::TOPIC_ID_HEADER;
 
 /// The groups and offsets that have been replayed so far.
 #[derive(Default)]
@@ -183,7 +185,7 @@ impl Replay {
         let Some(key) = record.key else { return self.skip(&"it has no key") };
         let applied = match Key::decode(key) {
             Ok(Key::Offset { group, topic, partition }) => {
-                self.apply_offset((group, topic, partition), record.value, origin)
+                self.apply_offset((group, topic, partition), record, origin)
             }
             Ok(Key::Group { group }) => self.apply_group(group, record.value),
             Err(RecordError::KeyVersion(key_type)) => {
@@ -212,11 +214,11 @@ impl Replay {
     fn apply_offset(
         &mut self,
         (group, topic, partition): (&str, &str, i32),
-        value: Option<&[u8]>,
+        record: &Record<'_>,
         Origin { base_offset, transaction, .. }: Origin,
     ) -> Result<(), RecordError> {
         let key = || (group.to_owned(), topic.to_owned(), partition);
-        let Some(value) = value else {
+        let Some(value) = record.value else {
             if let Some(stored) = self.groups.get_mut(group) {
                 stored.offsets.remove(topic, partition);
             }
@@ -227,7 +229,9 @@ impl Replay {
             }
             return Ok(());
         };
-        let committed = decode_offset(value)?;
+        let header = record.headers.into_iter().find(|header| header.key == TOPIC_ID_HEADER);
+        let topic_id = header.and_then(|header| Uuid::from_slice(header.value?).ok()).unwrap_or_default();
+        let committed = CommittedOffset { topic_id, ..decode_offset(value)? };
         match transaction {
             Some(producer) => {
                 self.open.entry(producer).or_default().push(Pending { key: key(), base_offset, committed });
@@ -309,6 +313,7 @@ mod tests {
                     metadata,
                     commit_ms: 0,
                     expire_ms: None,
+                    topic_id: uuid::Uuid::nil(),
                 };
                 encode_offset(&mut value, &committed);
                 let batch = match producer {

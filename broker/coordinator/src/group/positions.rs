@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use kafka_protocol::protocol::StrBytes;
+use thalweg_metadata::MetadataImage;
 use thalweg_runtime::Turns;
 
 use super::coordinator::GroupCoordinator;
@@ -43,14 +44,14 @@ pub async fn positions(groups: &GroupCoordinator) -> Positions {
         found.unsupported += partition.state.unsupported.borrow().len();
         for slot in partition.all_slots() {
             turns.step().await;
-            found.add(&slot, &mut room);
+            found.add(&slot, &groups.metadata.image(), &mut room);
         }
     }
     found
 }
 
 impl Positions {
-    fn add(&mut self, slot: &Slot, room: &mut usize) {
+    fn add(&mut self, slot: &Slot, image: &MetadataImage, room: &mut usize) {
         let (group, offsets) = (slot.group.borrow(), slot.offsets.borrow());
         let (kind, state) = (group.kind(), group.state_name());
         *self.kinds.entry((kind, state)).or_default() += 1;
@@ -59,8 +60,10 @@ impl Positions {
             return;
         };
         *room = left;
-        let offsets =
-            offsets.iter().map(|(topic, index, committed)| (topic.clone(), index, committed.offset));
+        let offsets = offsets
+            .iter()
+            .filter(|(topic, _, committed)| !committed.is_orphaned(topic, image))
+            .map(|(topic, index, committed)| (topic.clone(), index, committed.offset));
         self.groups.push(Position {
             group: slot.name.clone(),
             kind,

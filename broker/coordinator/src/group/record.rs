@@ -35,7 +35,7 @@ pub struct MemberMetadata {
 
 /// Appends the value of an offset's record to `out`.
 pub fn encode_offset(out: &mut Vec<u8>, committed: &CommittedOffset) {
-    let CommittedOffset { offset, leader_epoch, ref metadata, commit_ms, expire_ms } = *committed;
+    let CommittedOffset { offset, leader_epoch, ref metadata, commit_ms, expire_ms, .. } = *committed;
     OffsetValue { offset, leader_epoch, metadata, commit_ms, expire_ms }.encode(out);
 }
 
@@ -46,7 +46,14 @@ pub fn encode_offset(out: &mut Vec<u8>, committed: &CommittedOffset) {
 pub fn decode_offset(bytes: &[u8]) -> Result<CommittedOffset, RecordError> {
     let OffsetValue { offset, leader_epoch, metadata, commit_ms, expire_ms } = OffsetValue::decode(bytes)?;
     let expire_ms = expire_ms.filter(|at| *at >= 0);
-    Ok(CommittedOffset { offset, leader_epoch, metadata: text(metadata), commit_ms, expire_ms })
+    Ok(CommittedOffset {
+        offset,
+        leader_epoch,
+        metadata: text(metadata),
+        commit_ms,
+        expire_ms,
+        topic_id: uuid::Uuid::nil(),
+    })
 }
 
 /// Appends the value of a group's record to `out`.
@@ -132,7 +139,14 @@ mod tests {
     fn offset(expire_ms: Option<i64>) -> CommittedOffset {
         let metadata = StrBytes::from_static_str("note");
         let leader_epoch = if expire_ms.is_some() { -1 } else { 4 };
-        CommittedOffset { offset: 42, leader_epoch, metadata, commit_ms: 1_650_000_000_000, expire_ms }
+        CommittedOffset {
+            offset: 42,
+            leader_epoch,
+            metadata,
+            commit_ms: 1_650_000_000_000,
+            expire_ms,
+            topic_id: uuid::Uuid::nil(),
+        }
     }
 
     #[test]

@@ -68,6 +68,7 @@ impl RecordSet {
     ) {
         let key = Key::Offset { group, topic, partition };
         self.push(|out| key.encode(out), |out| record::encode_offset(out, committed));
+        self.set_topic_id(committed.topic_id);
     }
 
     pub(super) fn push_group(&mut self, group: &str, metadata: &GroupMetadata) {

@@ -28,7 +28,7 @@ use thalweg_runtime::budget::MemoryBudget;
 use thalweg_runtime::{LogLimiter, Shard, call_on};
 
 pub(crate) use partition::{LoadState, Partition, StoreError, TransactionalWriter};
-pub(crate) use record_set::RecordSet;
+pub(crate) use record_set::{RecordSet, TOPIC_ID_HEADER};
 pub(crate) use timer::{Timer, Timers};
 
 use crate::placement::partition_of;

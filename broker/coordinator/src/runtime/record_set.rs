@@ -1,7 +1,8 @@
 //! Encoded records that go into one batch, so that all or none of them are stored.
 
 use thalweg_messages::record::Record;
-use thalweg_protocol::batch::BatchBuilder;
+use thalweg_protocol::batch::{BatchBuilder, Header};
+use uuid::Uuid;
 
 use crate::bounds::RECORD_OVERHEAD_BYTES;
 
@@ -11,7 +12,15 @@ pub(crate) struct RecordSet {
     bytes: Vec<u8>,
     /// Where the key and the value of each record end. A tombstone has no value.
     ends: Vec<(usize, Option<usize>)>,
+    /// The records that have a [`TOPIC_ID_HEADER`], by index.
+    topic_ids: Vec<(usize, Uuid)>,
 }
+
+/// The record header with the topic id of a committed offset. Kafka ignores it, and would not read a newer version of the value.
+pub(crate) const TOPIC_ID_HEADER: &[u8] = b"tid";
+
+/// The bytes of that header in a batch.
+const TOPIC_ID_BYTES: usize = 2 + TOPIC_ID_HEADER.len() + size_of::<Uuid>();
 
 impl RecordSet {
     /// Adds a record. Each closure appends its bytes to the buffer that it is given.
@@ -20,6 +29,11 @@ impl RecordSet {
         let key_end = self.bytes.len();
         value(&mut self.bytes);
         self.ends.push((key_end, Some(self.bytes.len())));
+    }
+
+    /// Gives the last record a topic id, unless that is nil. The set is not [split](Self::split) then.
+    pub(crate) fn set_topic_id(&mut self, id: Uuid) {
+        self.topic_ids.extend((!id.is_nil()).then(|| (self.ends.len() - 1, id)));
     }
 
     pub(crate) fn push_tombstone(&mut self, key: impl FnOnce(&mut Vec<u8>)) {
@@ -71,6 +85,7 @@ impl RecordSet {
     /// Removes the last record.
     pub(crate) fn pop(&mut self) {
         self.ends.pop();
+        self.topic_ids.pop_if(|(index, _)| *index == self.ends.len());
         let end = self.ends.last().map_or(0, |(key_end, value_end)| value_end.unwrap_or(*key_end));
         self.bytes.truncate(end);
     }
@@ -86,12 +101,15 @@ impl RecordSet {
 
     /// An upper bound of the bytes that the records take in a batch.
     pub(crate) fn batch_bytes(&self) -> usize {
-        self.bytes.len() + self.ends.len() * RECORD_OVERHEAD_BYTES
+        self.bytes.len() + self.ends.len() * RECORD_OVERHEAD_BYTES + self.topic_ids.len() * TOPIC_ID_BYTES
     }
 
     pub(super) fn append_to(&self, batch: &mut BatchBuilder, now_ms: i64) {
-        for (key, value) in self.iter() {
-            batch.push(now_ms, Some(key), value, &[]);
+        let mut topic_ids = self.topic_ids.iter().peekable();
+        for (index, (key, value)) in self.iter().enumerate() {
+            let id = topic_ids.next_if(|(of, _)| *of == index);
+            let header = id.map(|(_, id)| Header { key: TOPIC_ID_HEADER, value: Some(id.as_bytes()) });
+            batch.push(now_ms, Some(key), value, header.as_slice());
         }
     }
 }

@@ -44,6 +44,8 @@ pub struct Transactions {
     pub(super) verifications: Verifications,
     /// See [`pause_completions`](TransactionCoordinator::pause_completions).
     pub(super) completions: Semaphore,
+    /// See [`leave_to_cluster`](TransactionCoordinator::leave_to_cluster).
+    pub(super) left_cluster_ms: Cell<i64>,
     count: Cell<usize>,
     /// The bytes of all [long](occupancy) transactional ids.
     long_id_bytes: Cell<usize>,
@@ -246,6 +248,7 @@ impl TransactionCoordinator {
             coordinators: PeerPool::default(),
             verifications: Verifications::default(),
             completions: Semaphore::new(completion::PERMITS),
+            left_cluster_ms: Cell::new(i64::MIN),
             count: Cell::new(0),
             long_id_bytes: Cell::new(0),
         };

@@ -6,6 +6,14 @@ use super::coordinator::TransactionCoordinator;
 use super::request::fence;
 use crate::bounds::EXPIRED_IDS_AT_ONCE;
 
+impl TransactionCoordinator {
+    /// On a cluster member that runs standalone since `left_ms`: earlier transactions do not time out. This broker's copy of their state
+    /// may be outdated, and the cluster may have committed them.
+    pub fn leave_to_cluster(&self, left_ms: i64) {
+        self.state.left_cluster_ms.set(left_ms);
+    }
+}
+
 /// Aborts the transactions that have timed out. Runs every
 /// `transaction.abort.timed.out.transaction.cleanup.interval.ms`.
 pub(super) async fn abort_timed_out(transactions: &Rc<TransactionCoordinator>) {
@@ -13,6 +21,18 @@ pub(super) async fn abort_timed_out(transactions: &Rc<TransactionCoordinator>) {
     for partition in transactions.partitions() {
         for slot in partition.all_slots() {
             if !slot.state.borrow().is_timed_out(io.wall_clock_ms()) {
+                continue;
+            }
+            if slot.state.borrow().started_ms < transactions.state.left_cluster_ms.get() {
+                if transactions.failure_due("transaction of the cluster").is_some() {
+                    tracing::warn!(
+                        event = "transaction_left_open",
+                        transactional_id = slot.id,
+                        "A transaction is not aborted after its timeout, because the cluster that this broker has left may have committed \
+                         it. It blocks read_committed consumers. If the broker stays standalone, end it with kafka-transactions.sh \
+                         forceTerminateTransaction."
+                    );
+                }
                 continue;
             }
             // A request that holds the lock is about to change the state.

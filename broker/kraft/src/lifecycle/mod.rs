@@ -117,9 +117,13 @@ impl Registration {
             let changed = first_of(self.changed.notified(), self.progress.changed());
             let local_state = self.local_state();
             let step = self.machine.borrow_mut().next(io.now(), &local_state);
-            self.member.host().inspect(|host| {
-                host.set_not_ready(report::not_ready_reason(&self.machine.borrow(), io.now()))
-            });
+            let not_ready = report::not_ready_reason(&self.machine.borrow(), io.now());
+            self.member.host().inspect(|host| host.set_not_ready(not_ready));
+            if let Some(membership) =
+                self.member.replicas().as_ref().and_then(|replicas| replicas.membership())
+            {
+                membership.set_cut_off(not_ready == Some(report::SESSION_EXPIRED));
+            }
             match step {
                 Step::Register => self.register(previous_epoch).await,
                 Step::EndSession(heartbeat) => self.end_session(&heartbeat).await,

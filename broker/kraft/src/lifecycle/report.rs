@@ -12,7 +12,7 @@ use crate::bounds::lifecycle::FAILURE_REASONS_MAX;
 
 pub(super) const UNREGISTERED: NotReady = NotReady("the broker is not registered with the controller");
 const FENCED: NotReady = NotReady("the broker is fenced");
-const SESSION_EXPIRED: NotReady =
+pub(super) const SESSION_EXPIRED: NotReady =
     NotReady("no controller has accepted a heartbeat for longer than broker.session.timeout.ms");
 
 /// Why the broker is not ready.

@@ -34,6 +34,7 @@ pub use placement::{
     UnregistrationError,
 };
 
+use crate::Endpoint;
 use crate::broker::AdvertisedListener;
 use crate::creation::{Creation, CreationError, CreationFault, TopicSpec};
 use crate::error::ChangeError;
@@ -68,6 +69,11 @@ pub trait ControlPlane: Admin + InterBroker {
     /// Proposes another ISR for a partition that this broker leads, and waits until a controller responds. A later proposal for
     /// the same partition replaces one that is still waiting, which then ends as [`IsrOutcome::Stale`].
     fn alter_isr(&self, partition: TopicPartition, proposal: IsrProposal) -> Pending<'_, IsrOutcome>;
+
+    /// The inter-broker address with which a broker was last registered, if the control plane remembers that. The wait is bounded.
+    fn last_endpoint(&self, _broker: i32) -> Pending<'_, Option<Endpoint>> {
+        Box::pin(async { None })
+    }
 
     /// Reports that a log directory has failed, or that a replica has gone offline or come back, so that the
     /// controller sends this broker's roles again. Call it on the controller shard.

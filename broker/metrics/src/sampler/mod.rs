@@ -43,6 +43,9 @@ pub struct Sampler {
 
 /// Serves sample requests, and polls other brokers, until the shard stops.
 pub async fn serve_samples(sampler: Rc<Sampler>) {
+    let disk =
+        |volume: &Rc<Volume>| (volume.dir().to_path_buf(), Arc::clone(volume.disk_space.delays().pulse()));
+    sampler.metrics.disks.get_or_init(|| sampler.shard.storage.volumes().iter().map(disk).collect());
     first_of(respond_to_requests(&sampler), sampler.surveyor.run()).await;
 }
 

@@ -13,6 +13,7 @@
 //! After a large response, that request [does not wait](ahead) for the commit.
 
 mod ahead;
+mod gaps;
 mod home;
 mod out_of_range;
 mod pace;
@@ -34,6 +35,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thalweg_config::BrokerConfig;
+use thalweg_engine_core::id::{ByPartition, PartitionId};
 use thalweg_engine_core::reactor::sync::Semaphore;
 use thalweg_metadata::Metadata;
 use thalweg_net::{Connector, Endpoint, Peer};
@@ -49,7 +51,6 @@ use crate::throttle::Throttle;
 use crate::tier::Tier;
 
 pub use ahead::{FETCH_AHEAD_FEATURE, FETCHER_SOFTWARE};
-pub(crate) use request::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, LIST_OFFSETS};
 
 /// One shard's part in fetching: it is the home of some fetchers, and applies the responses for its own replicas.
 pub(crate) struct Context {
@@ -64,6 +65,8 @@ pub(crate) struct Context {
     /// Limits the warnings about restarts from tiered storage, by topic.
     pub restart_failures: LogLimiter,
     pub known: Known,
+    /// The replicas that cannot follow with the logs that they have, each with the cause.
+    pub stuck: RefCell<ByPartition<String>>,
 }
 
 impl Deref for Context {
@@ -135,6 +138,11 @@ impl Context {
         self.membership.as_ref().is_some_and(|membership| membership.follows_metadata_log())
     }
 
+    /// Has the replica set its log aside, and copy the leader's.
+    fn require_copy(&self, id: PartitionId, cause: String) {
+        self.stuck.borrow_mut().insert(id, cause);
+    }
+
     fn note_fenced_by(&self, leader: i32) {
         if self.membership.as_ref().is_some_and(|membership| membership.note_fenced_fetch(leader)) {
             tracing::warn!(
@@ -145,14 +153,10 @@ impl Context {
         }
     }
 
-    /// How long a replica is left out of fetch requests after an error. Brokers read the metadata log
-    /// independently, so a new follower often applies a leader change just before its leader does, and
-    /// `acks=all` requests wait during the backoff.
+    /// How long a replica is left out of fetch requests after an error. A new follower often takes its role just before its leader does,
+    /// and `acks=all` requests wait during the backoff.
     fn next_backoff(&self, replica: &Replica) -> Duration {
         let backoff = self.config.follower.backoff;
-        if !self.follows_metadata_log() {
-            return backoff;
-        }
         backoff.min(NEW_FOLLOWER_BACKOFF.saturating_mul(2_u32.saturating_pow(replica.count_backoff())))
     }
 

@@ -18,17 +18,14 @@ use super::position::Position;
 use super::schedule::Class;
 use super::session::Update;
 use crate::bounds::CATCH_UP_BYTES;
+use crate::report::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, LIST_OFFSETS};
 
 /// API key and version, as in Kafka 3.2.0. This version names topics by id.
 const FETCH: (i16, i16) = (1, 13);
 /// The first Fetch version with the follower's broker epoch (KIP-903). Every broker under a KRaft controller
 /// of 3.9 or later supports it.
 const FETCH_WITH_BROKER_EPOCH: (i16, i16) = (1, 15);
-pub(crate) const LIST_OFFSETS: (i16, i16) = (2, 7);
 pub(super) const OFFSET_FOR_LEADER_EPOCH: (i16, i16) = (23, 4);
-/// The ListOffsets timestamp that selects the log end offset.
-pub(crate) const LATEST_TIMESTAMP: i64 = -1;
-pub(crate) const EARLIEST_TIMESTAMP: i64 = -2;
 /// The codec's last version of ListOffsets. Version 11 has the same fields.
 const LIST_OFFSETS_LAYOUT_MAX: i16 = 10;
 

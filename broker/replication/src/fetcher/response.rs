@@ -9,14 +9,14 @@ use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::fetch_response::PartitionData;
 use thalweg_engine_core::error::AppendError;
-use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::id::{ByPartition, PartitionId};
 use thalweg_engine_core::log::{EpochEnd, Upcoming};
 use thalweg_engine_core::unit::Offset;
 use thalweg_runtime::{join_in_batches, scatter};
 
 use super::out_of_range::Reset;
 use super::position::{PartitionFetch, Position, Readiness, readiness};
-use super::{Context, remote};
+use super::{Context, gaps, remote};
 use crate::bounds::IDLE_RESULTS_PER_TURN;
 use crate::divergence::truncation_offset;
 use crate::replica::{Locked, Replica};
@@ -29,6 +29,8 @@ pub(super) struct Manner {
     pub takes_turns: bool,
     /// The fetcher [does not wait](super::ahead) for the commit.
     pub goes_ahead: bool,
+    /// For one partition: where the leader has removed tombstones, if [that matters](gaps).
+    pub purged_below: Option<Offset>,
 }
 
 /// What a response has done to one partition.
@@ -61,10 +63,12 @@ pub(super) async fn apply_all(
     context: &Rc<Context>,
     manner: Manner,
     results: Vec<(Position, PartitionData)>,
+    purged: &ByPartition<Offset>,
 ) -> impl Iterator<Item = Applied> + use<> {
-    let routed = results
-        .into_iter()
-        .map(|(position, data)| (context.owning_shard(position.id), (manner, position, data)));
+    let manner_of = |id| Manner { purged_below: purged.get(&id).copied(), ..manner };
+    let routed = results.into_iter().map(|(position, data)| {
+        (context.owning_shard(position.id), (manner_of(position.id), position, data))
+    });
     scatter(context, routed.collect(), apply_here).await.into_iter().flatten()
 }
 
@@ -82,7 +86,7 @@ async fn apply_here(context: Rc<Context>, results: Vec<(Manner, Position, Partit
             return Applied { id, next: Next::Repeat, copied: 0, lag: 0, readiness };
         };
         let end = fetch.replica.log().end();
-        let next = apply(context, &fetch, data, manner.goes_ahead).await;
+        let next = apply(context, &fetch, data, manner).await;
         let (copied, lag) = (fetch.replica.log().end() - end, fetch.replica.lag());
         Applied { id, next, copied, lag, readiness: readiness(context, manner.leader, Some(fetch.replica)) }
     });
@@ -95,7 +99,7 @@ async fn apply_here(context: Rc<Context>, results: Vec<(Manner, Position, Partit
     applied
 }
 
-async fn apply(context: &Rc<Context>, fetch: &PartitionFetch, data: PartitionData, goes_ahead: bool) -> Next {
+async fn apply(context: &Rc<Context>, fetch: &PartitionFetch, data: PartitionData, manner: Manner) -> Next {
     let replica = &fetch.replica;
     let back_off = || Next::BackOff(context.next_backoff(replica));
     let locked = replica.lock().await;
@@ -138,10 +142,23 @@ async fn apply(context: &Rc<Context>, fetch: &PartitionFetch, data: PartitionDat
     } else if is_unverifiable {
         Box::pin(truncate(fetch, &locked, log.end(), offsets.start)).await
     } else {
-        locked.append(data.records.unwrap_or_default(), offsets.start, goes_ahead).await
+        let is_admitted = match manner.purged_below {
+            Some(purged_below) => Box::pin(gaps::admit(context, replica, purged_below)).await,
+            None => Ok(true),
+        };
+        match is_admitted {
+            Ok(true) => {
+                locked.append(data.records.unwrap_or_default(), offsets.start, manner.goes_ahead).await
+            }
+            Ok(false) => return back_off(),
+            Err(error) => Err(error),
+        }
     };
     if let Err(error) = outcome {
         locked.note_failure(&error);
+        if let AppendError::Corrupt(corruption) = &error {
+            context.require_copy(replica.id(), format!("its log is damaged: {corruption}"));
+        }
         if !diverges && !is_unverifiable {
             // A deletion may be what frees a full disk.
             follow_offsets(context, replica, &offsets).await;

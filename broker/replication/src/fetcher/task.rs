@@ -17,7 +17,7 @@ use super::response::{self, Applied, Manner, Next, record_bytes};
 use super::schedule::Class;
 use super::selection::Selection;
 use super::session::Session;
-use super::{Context, ahead, out_of_range, request};
+use super::{Context, ahead, gaps, out_of_range, request};
 use crate::bounds::{
     CONNECTOR_CHECK_INTERVAL, FETCHER_IDLE_MAX, IDLE_PARTITIONS_PER_CHECK, THROTTLED_BACKOFF,
 };
@@ -26,6 +26,8 @@ struct Connection {
     peer: Peer,
     /// Whether the leader lets this follower fetch [`ahead`]. None until that has mattered.
     allows_ahead: Option<bool>,
+    /// False once the leader has shown that it gives no reports on its logs.
+    may_report: bool,
 }
 
 /// What one response has done for its partitions, in records.
@@ -89,7 +91,6 @@ pub(super) async fn run(context: Rc<Context>, fetcher: Rc<Fetcher>, class: Class
 /// How long a connection with no partitions to fetch sleeps before it checks again.
 fn idle_pause(context: &Context, first_due: Option<Monotonic>) -> Duration {
     let pause = context.config.follower.backoff.min(THROTTLED_BACKOFF);
-    let first_due = first_due.filter(|_| context.follows_metadata_log());
     first_due.map_or(pause, |due| pause.min(due.since(context.io.now())))
 }
 
@@ -112,10 +113,16 @@ async fn fetch(
         Some(connection) => connection,
         None => {
             let peer = context.connect(&fetcher.leader, fetcher.id.number).await?;
-            connection.insert(Connection { peer, allows_ahead: None })
+            connection.insert(Connection { peer, allows_ahead: None, may_report: true })
         }
     };
-    let results = exchange(context, fetcher, connection, session, class).await?;
+    let mut results = exchange(context, fetcher, connection, session, class).await?;
+    let mut purged = Default::default();
+    if connection.may_report && results.iter().any(|(position, data)| gaps::depends_on_purge(position, data))
+    {
+        let reported = Box::pin(gaps::ask_leader(context, &mut connection.peer, &mut results)).await?;
+        (connection.may_report, purged) = (reported.is_some(), reported.unwrap_or_default());
+    }
     let data = || results.iter().map(|(_, data)| data);
     let wants_ahead = class == Class::Active && ahead::may_be_cut_short(&context.config.follower, data());
     if wants_ahead && connection.allows_ahead.is_none() {
@@ -128,9 +135,11 @@ async fn fetch(
         fetcher.schedule.mark_active(position.id, context.io.cached_now());
     }
     let goes_ahead = wants_ahead && connection.allows_ahead == Some(true);
-    let manner = Manner { leader, takes_turns: class == Class::Idle, goes_ahead };
+    let manner = Manner { leader, takes_turns: class == Class::Idle, goes_ahead, purged_below: None };
     let (mut progress, mut out_of_range) = (Progress::default(), Vec::new());
-    for Applied { id, next, copied, lag, readiness } in response::apply_all(context, manner, results).await {
+    for Applied { id, next, copied, lag, readiness } in
+        response::apply_all(context, manner, results, &purged).await
+    {
         (progress.copied, progress.lag) = (progress.copied + copied, progress.lag + lag);
         fetcher.schedule.set_lagging(id, lag > 0);
         selection.note_answer(id, readiness);

@@ -168,6 +168,16 @@ impl ReplicaManager {
             if let Some(outcome) = outcome.ok_or(ResponseError::NotLeaderOrFollower)? {
                 return outcome;
             }
+            if self.is_replaced(replica) {
+                // A leader that is only isolated may go on leading, and the batch is then committed after all.
+                let is_certain = self.verdict.borrow().is_dropped
+                    || self.membership().is_some_and(|it| it.fenced_by().is_some());
+                return Err(if is_certain {
+                    ResponseError::NotLeaderOrFollower
+                } else {
+                    ResponseError::RequestTimedOut
+                });
+            }
             match awaited.until {
                 WaitCondition::Replicated { last_offset, .. } => {
                     let (last_offset, mut is_closed) = (Offset::new(last_offset), false);

@@ -1,18 +1,20 @@
 //! What a replica does about the corrupt or missing records that its reads find.
 //!
 //! Invariant: a reader gets past such records only if no other replica can have them. Until then it gets an error, and leadership
-//! moves to another ISR member (`eligibility`).
+//! moves to another ISR member (`eligibility`). The replica is then copied again (`comparison`).
 
 use std::collections::HashSet;
 use std::rc::Rc;
 
 use thalweg_engine_core::error::{Corruption, ReadError};
 use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::journal::standing::Standing;
 use thalweg_engine_core::log::{Isolation, Log, LogSlice, ReadRequest};
 use thalweg_engine_core::unit::Offset;
 use thalweg_protocol::batch::BatchView;
 
-use super::ReplicaManager;
+use super::{ReplicaManager, comparison};
+use crate::leadership::Assignment;
 
 /// The first corruption that a read has found in a log.
 pub(super) struct Damage {
@@ -31,12 +33,13 @@ impl ReplicaManager {
         }
         let damage = Damage { offset, description: corruption.to_string(), logged: HashSet::new() };
         self.damage.borrow_mut().insert(id, damage);
-        if offset < 0 || self.storage.corrupt_offsets(id).contains(&offset) {
+        if offset < 0 {
             return;
         }
+        self.storage.note_standing(id, Standing::damaged_at(Offset::new(offset)));
         let storage = Rc::clone(&self.storage);
         let mark = async move {
-            if let Err(error) = storage.mark_corrupt(id, offset).await {
+            if let Err(error) = storage.store_standing(id).await {
                 tracing::warn!(
                     "After a restart, the corrupt replica of {id} may lead until a read fails again: {error}"
                 );
@@ -57,21 +60,21 @@ impl ReplicaManager {
         }
     }
 
-    fn has_other_replicas(&self, id: PartitionId) -> bool {
-        let image = self.metadata.image();
-        self.replicates() && image.partition_state(id).is_some_and(|state| state.placement.replicas.len() > 1)
-    }
-
     /// The offset from which a follower continues after its fetch from `offset` has failed as corrupt. None if it has to wait.
     ///
     /// The last ISR member cannot hand over, and no follower can join it without passing the damage. So they pass it once each of them has
     /// shown that it lacks those records too.
     pub async fn offset_past_damage(&self, log: &Rc<Log>, offset: i64) -> Option<i64> {
-        let holders = self.with_leadership(log.id(), |leadership| {
-            (leadership.assignment().isr.len() == 1)
-                .then(|| leadership.followers_that_may_have(Offset::new(offset)))
+        let (mut holders, mut followers) = self.with_leadership(log.id(), |leadership| {
+            let Assignment { isr, replicas, .. } = leadership.assignment();
+            (isr.len() == 1)
+                .then(|| (leadership.followers_that_may_have(Offset::new(offset)), replicas.clone()))
         })??;
         let name = log.name();
+        if holders.is_empty() {
+            followers.retain(|id| *id != self.broker_id());
+            holders = comparison::with_former_logs(self, name, followers).await;
+        }
         match passage(log, offset, &holders).await {
             Ok(next) => {
                 if self.is_news(log.id(), offset.to_string()) {
@@ -108,25 +111,37 @@ impl ReplicaManager {
         damage.get(&id).filter(|it| !is_deleted(it.offset)).map(|it| it.description.clone())
     }
 
-    /// Reads where an earlier run has found corruption, because the operator may have repaired the log since.
+    /// Whether the replica can only recover by copying the leader's log.
+    pub(super) fn needs_copy(&self, id: PartitionId) -> bool {
+        self.damage_of(id).is_some()
+            || self.fetchers.stuck.borrow().contains_key(&id)
+            || self.storage.log(id).is_some_and(|log| log.corruption().is_some())
+    }
+
+    /// The log that they were about is gone.
+    pub(super) fn forget_defects(&self, id: PartitionId) {
+        self.damage.borrow_mut().remove(&id);
+        self.fetchers.stuck.borrow_mut().remove(&id);
+        self.steps.borrow_mut().remove(&id);
+    }
+
+    /// Reads where the cleaner or an earlier run has found corruption, because the operator may have repaired the log since.
     pub(super) async fn recall_damage(&self, id: PartitionId) {
-        let offsets = self.storage.corrupt_offsets(id);
-        if offsets.is_empty() || self.damage_of(id).is_some() {
+        let Some(offset) = self.storage.standing(id).damaged_at.map(Offset::get) else { return };
+        if self.damage_of(id).is_some() {
             return;
         }
         if let Some(log) = self.storage.log(id) {
-            for offset in offsets {
-                let read = read_batch(&log, offset).await;
-                match read.and_then(|_| self.check_nothing_skipped(&log, offset)) {
-                    Ok(()) | Err(ReadError::OutOfRange { .. }) => (),
-                    Err(ReadError::Corrupt(corruption)) => {
-                        return self.report_corruption(id, offset, &corruption);
-                    }
-                    Err(_) => return,
+            match read_batch(&log, offset).await.and_then(|_| self.check_nothing_skipped(&log, offset)) {
+                Ok(()) | Err(ReadError::OutOfRange { .. }) => (),
+                Err(ReadError::Corrupt(corruption)) => {
+                    return self.report_corruption(id, offset, &corruption);
                 }
+                Err(_) => return,
             }
         }
-        self.storage.clear_corrupt_offsets(id).await;
+        self.damage.borrow_mut().remove(&id);
+        self.storage.raise_standing(id, |standing| Standing { damaged_at: None, ..standing }).await;
     }
 }
 
@@ -134,8 +149,8 @@ impl ReplicaManager {
 async fn passage(log: &Rc<Log>, offset: i64, holders: &[i32]) -> Result<i64, String> {
     if !holders.is_empty() {
         return Err(format!(
-            "The brokers {holders:?} may have these records, so start them. If their replicas are damaged too, copy their intact segment \
-             to this broker before you repair them, or the records are lost"
+            "The brokers {holders:?} may have these records, so start them. If their replicas are damaged too or set aside, copy their \
+             intact segment to this broker before you remove them, or the records are lost"
         ));
     }
     let unsearchable =

@@ -12,6 +12,26 @@ use super::{ReplicaManager, eligibility, metadata_role};
 use crate::bounds::DISK_CHECK_INTERVAL;
 
 impl ReplicaManager {
+    /// Confirms the damage that the cleaner has found, and finishes copies. Both use the disk, so the watch does not wait for them.
+    fn check_logs(self: &Rc<Self>) {
+        let mut suspects = self.storage.partitions_with(|standing| standing.damaged_at.is_some());
+        suspects.retain(|id| self.table.get(*id).is_some() && self.damage_of(*id).is_none());
+        if suspects.is_empty() && self.storage.partitions_with_aside().is_empty()
+            || self.is_checking_logs.replace(true)
+        {
+            return;
+        }
+        let replicas = Rc::clone(self);
+        let check = async move {
+            for id in suspects {
+                replicas.recall_damage(id).await;
+            }
+            replicas.finish_copies().await;
+            replicas.is_checking_logs.set(false);
+        };
+        self.io.spawn("log checks", check).detach();
+    }
+
     /// Reports failed log directories to the controller, so that other brokers lead their partitions. Returns when all log
     /// directories of some shard have failed. Runs on the controller shard.
     pub async fn watch_disks(self: &Rc<Self>) -> IoFailure {
@@ -30,6 +50,7 @@ impl ReplicaManager {
                 return failure;
             }
             let changes = on_all_shards(self, |there| async move {
+                there.check_logs();
                 if there.follows_metadata_log() {
                     metadata_role::retry(&there).await
                 } else {

@@ -5,6 +5,7 @@
 //! `disk_watch` makes the controller resend the request. A KRaft controller does the same for a replica whose
 //! directory is reported as lost (`metadata_role`).
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::rc::Rc;
 use std::time::Duration;
@@ -12,22 +13,29 @@ use std::time::Duration;
 use kafka_protocol::error::ResponseError;
 use thalweg_engine_core::id::{PartitionId, TopicPartition};
 use thalweg_engine_core::io::Monotonic;
+use thalweg_engine_core::log::Log;
 use thalweg_engine_core::volume::Volume;
-use thalweg_metadata::Partition;
 
-use super::lost_log::{self, RecoveryAction};
 use super::{ReplicaManager, RoleAssignment, metadata_role};
 use crate::bounds::{KAFKA_SESSION_TIMEOUT, LOG_CREATION_BACKOFF};
 use crate::canary::Canary;
+use crate::decision::Step;
 use crate::early::EarlyReplication;
 use crate::electability::Electability;
 use crate::leadership::Assignment;
 use crate::replica::{NO_LEADER, Replica};
+use crate::report::Trust;
+use crate::suspicion::Illness;
 
 /// Why a replica does not take its role.
 pub(super) enum OfflineReason {
     DirectoryFailed(String),
-    Damaged(String),
+    /// The replica has to copy the leader's log, for this cause.
+    MustCopy(String),
+    /// Its first segments are missing, and another replica has them or may have them.
+    Trimmed,
+    /// The disk is much slower than those of other brokers, which can do without this replica.
+    DiskSlow,
     /// The disk is full. This stops a leader while another ISR member is alive, a follower that holds up `acks=all`, and any
     /// replica whose truncation waits for disk space.
     DiskFull,
@@ -61,8 +69,9 @@ pub(super) struct Offline {
     /// From this time on, a registered ISR member counts as alive: either one has fetched, or the session of
     /// a failed one would have expired.
     pub successor_known_at: Monotonic,
-    /// The next step if the replica has lost its log.
-    pub recovery_action: RecoveryAction,
+    /// When the refusal is reported. Under KRaft controllers the leader epoch stays, so a follower first lets its last fetch end. The leader
+    /// would otherwise add it to the ISR again on the strength of that.
+    refuse_at: Monotonic,
 }
 
 /// The reason why the replica cannot take its role, if any. `may_be_empty`: the partition is new, or its
@@ -75,7 +84,7 @@ pub(super) fn offline_reason(
 ) -> Option<OfflineReason> {
     let image = replicas.metadata.image();
     let broker_id = image.broker.id;
-    let (is_replicated, is_in_isr) = (assignment.replicas.len() > 1, assignment.isr.contains(&broker_id));
+    let is_replicated = assignment.replicas.len() > 1;
     let follows_log = replicas.follows_metadata_log();
     if follows_log && image.config.tiered.config().is_none() && metadata_role::is_tiered(&image, id) {
         return Some(OfflineReason::Tiered);
@@ -88,15 +97,13 @@ pub(super) fn offline_reason(
         // The partition directory is a broken symbolic link. The log is not lost: it comes back with the link's target.
         return Some(OfflineReason::NotCreated(failure.to_string()));
     }
-    let electability = Electability::of(&image, id);
-    let is_lost = lacks_records(replicas, id)
-        && lost_log::may_be_elsewhere(replicas, id, assignment)
-        && (is_in_isr || electability.is_fallback_leader && !electability.may_rebuild)
-        && !may_be_empty
-        && recovery_action(replicas, id) != RecoveryAction::Create
-        && !may_be_on_offline_directory(replicas, id);
-    if is_lost && !Canary::EmptyReplicaLeads.is_active() {
+    let seat = Seat::of(replicas, id, assignment);
+    if is_lost(replicas, id, assignment, &seat) && !may_be_empty && !Canary::EmptyReplicaLeads.is_active() {
         return Some(OfflineReason::LogLost);
+    }
+    let replica = replicas.table.get(id);
+    if is_too_slow(replicas, id, assignment, &seat) {
+        return Some(OfflineReason::DiskSlow);
     }
     let log = replicas.storage.log(id)?;
     if let Some(failure) = log.volume().failure() {
@@ -105,60 +112,125 @@ pub(super) fn offline_reason(
     if let Some(corruption) =
         log.corruption().filter(|_| is_replicated && !Canary::DamagedReplicaLeads.is_active())
     {
-        return Some(OfflineReason::Damaged(corruption.to_string()));
+        return Some(OfflineReason::MustCopy(format!("its log is damaged: {corruption}")));
     }
-    let is_successor = |id: &i32| *id != broker_id && image.live_broker(*id).is_some();
-    let can_hand_over = assignment.leader == broker_id && assignment.isr.iter().any(is_successor);
-    let replica = replicas.table.get(id);
     let needs_new_epoch = match &replica {
-        _ if follows_log => {
-            is_replicated && replicas.restrictions.is_epoch_retired(id, assignment.leader_epoch)
-        }
+        _ if follows_log => is_replicated && replicas.retired_epochs.has(id, assignment.leader_epoch),
         Some(replica) => replica.needs_new_epoch(assignment),
         None => EarlyReplication::new(log.last_epoch()).needs_new_epoch(assignment),
     };
     if assignment.leader == broker_id && needs_new_epoch && !may_be_empty {
         // A KRaft controller elects this replica again if there is no other.
-        let can_hand_over = follows_log || can_hand_over && is_successor_known(replicas, id);
+        let can_hand_over = follows_log || seat.can_hand_over && is_successor_known(replicas, id);
         return Some(OfflineReason::EpochUsed { epoch: assignment.leader_epoch, can_hand_over });
     }
-    let needs_space = |replica: Rc<Replica>| {
-        let is_awaited = is_in_isr && is_successor(&assignment.leader) && cannot_follow(replicas, &replica);
-        is_awaited || replica.is_locked()
-    };
+    let needs_space =
+        |replica: Rc<Replica>| seat.is_awaited && replica.lacks_space_to_follow() || replica.is_locked();
     if replica.is_some_and(needs_space) && !log.has_disk_space() {
         return Some(OfflineReason::DiskFull);
     }
-    // The last member of the ISR keeps serving the readable part of a corrupt log.
-    // Without a leader, the replica also remains a candidate for an unclean election.
-    let is_dispensable =
-        !is_in_isr && !electability.is_last_fallback_leader && assignment.leader != NO_LEADER;
-    if let Some(damage) = replicas.damage_of(id).filter(|_| can_hand_over || is_dispensable) {
-        return Some(OfflineReason::Damaged(damage));
-    }
-    (can_hand_over && !log.has_disk_space() && !Canary::FullDiskLeads.is_active())
-        .then_some(OfflineReason::DiskFull)
+    let is_full = seat.can_hand_over && !log.has_disk_space() && !Canary::FullDiskLeads.is_active();
+    defect(replicas, &log, assignment, &seat).or(is_full.then_some(OfflineReason::DiskFull))
 }
 
-/// Whether a follower leaves the ISR because its disk is full. Under KRaft controllers it waits until it lags: the leader epoch would
-/// stay, and the leader would add it again on the strength of its last fetch.
-fn cannot_follow(replicas: &ReplicaManager, replica: &Replica) -> bool {
-    replica.lacks_space_to_follow() && !replicas.follows_metadata_log()
+/// How much its partition depends on a replica.
+struct Seat {
+    /// The controller may elect it.
+    is_electable: bool,
+    /// It leads, and another ISR member is alive.
+    can_hand_over: bool,
+    /// It follows a live leader whose `acks=all` waits for it.
+    is_awaited: bool,
+    /// The other ISR members that are healthy are enough for `acks=all`.
+    is_spare: bool,
+    /// It is outside the ISR, and not needed for an election. Without a leader, it remains a candidate for an unclean one.
+    is_outside: bool,
+}
+
+impl Seat {
+    fn of(replicas: &ReplicaManager, id: PartitionId, Assignment { leader, isr, .. }: &Assignment) -> Seat {
+        let (image, verdict) = (replicas.metadata.image(), replicas.verdict.borrow());
+        let (own, electability) = (image.broker.id, Electability::of(&image, id));
+        let is_other = |id: &&i32| **id != own && image.live_broker(**id).is_some();
+        let healthy = isr.iter().filter(is_other).filter(|id| !verdict.avoided.contains(id)).count();
+        Seat {
+            is_electable: isr.contains(&own) || electability.is_fallback_leader && !electability.may_rebuild,
+            can_hand_over: *leader == own && isr.iter().any(|id| is_other(&id)),
+            is_awaited: isr.contains(&own) && is_other(&leader),
+            is_spare: isr.contains(&own) && *leader != NO_LEADER && healthy >= replicas.min_isr(id).max(1),
+            is_outside: !isr.contains(&own) && !electability.is_last_fallback_leader && *leader != NO_LEADER,
+        }
+    }
+}
+
+/// Whether the controller may elect a replica that lacks records which may be on another broker, or on a missing disk.
+fn is_lost(replicas: &ReplicaManager, id: PartitionId, assignment: &Assignment, seat: &Seat) -> bool {
+    let may_be_elsewhere = match replicas.trust(id) {
+        Trust::Complete => false,
+        Trust::Unverified => assignment.isr.len() > 1,
+        Trust::Incomplete => assignment.replicas.len() > 1,
+        // A stand-in that has joined the ISR before the metadata says so has all records.
+        Trust::Displaced if !replicas.lacks_records(id) => false,
+        Trust::Displaced => assignment.replicas.len() > 1 || !replicas.allows_unclean_election(id),
+    };
+    may_be_elsewhere
+        && seat.is_electable
+        && !matches!(step(replicas, id), Some(Step::Lead { .. }))
+        && !may_be_on_offline_directory(replicas, id)
+}
+
+/// A broker whose disk is slow gives up the roles that would wait for it, and holds up no other request of the controller.
+fn is_too_slow(replicas: &ReplicaManager, id: PartitionId, assignment: &Assignment, seat: &Seat) -> bool {
+    let own = replicas.broker_id();
+    let would_wait =
+        |replica: Rc<Replica>| replica.is_locked() && replica.leader_epoch() != assignment.leader_epoch;
+    replicas.verdict.borrow().demoted.get(&own) == Some(&Illness::SlowDisk)
+        && (seat.is_spare || seat.is_outside)
+        && (assignment.leader == own
+            || replicas.offline.borrow().contains_key(&id)
+            || replicas.table.get(id).is_none_or(would_wait))
+}
+
+/// The last member of the ISR keeps serving the readable part of its log, and a follower stays while `acks=all` needs it and it can follow.
+fn defect(
+    replicas: &ReplicaManager,
+    log: &Log,
+    assignment: &Assignment,
+    seat: &Seat,
+) -> Option<OfflineReason> {
+    let id = log.id();
+    if let Some(cause) =
+        replicas.fetchers.stuck.borrow().get(&id).filter(|_| seat.is_awaited || seat.is_outside)
+    {
+        return Some(OfflineReason::MustCopy(cause.clone()));
+    }
+    if let Some(damage) =
+        replicas.damage_of(id).filter(|_| seat.can_hand_over || seat.is_spare || seat.is_outside)
+    {
+        return Some(OfflineReason::MustCopy(format!("its log is damaged: {damage}")));
+    }
+    if !replicas.is_trimmed(log) || assignment.replicas.len() == 1 || assignment.isr == [replicas.broker_id()]
+    {
+        return None;
+    }
+    let is_refused = match step(replicas, id) {
+        Some(Step::Lead { .. } | Step::Keep | Step::Accept) => false,
+        Some(Step::Leave | Step::CopyAgain) => seat.can_hand_over || seat.is_awaited || seat.is_outside,
+        // It has not been compared yet.
+        None | Some(Step::Wait(_) | Step::HandOver { .. })
+            if replicas.table.get(id).is_none() && !replicas.disk_state().is_refusal_final =>
+        {
+            true
+        }
+        _ => seat.can_hand_over,
+    };
+    is_refused.then_some(OfflineReason::Trimmed)
 }
 
 /// Whether another ISR member is known to be alive. A crashed broker stays registered until its session
 /// expires, and electing it would remove this replica from the ISR.
 fn is_successor_known(replicas: &ReplicaManager, id: PartitionId) -> bool {
     replicas.offline.borrow().get(&id).is_some_and(|offline| replicas.io.now() >= offline.successor_known_at)
-}
-
-/// Whether the replica has no log, an older copy of it, one that it has not finished rebuilding, or one that it has not
-/// verified since a crash.
-pub(super) fn lacks_records(replicas: &ReplicaManager, id: PartitionId) -> bool {
-    replicas.storage.log(id).is_none()
-        || replicas.restrictions.is_rebuilding(id)
-        || replicas.storage.is_rewound(id)
-        || lost_log::is_unverified(replicas, id)
 }
 
 /// Whether a log that is not open may still exist, in an offline log directory.
@@ -169,13 +241,13 @@ pub(super) fn may_be_on_offline_directory(replicas: &ReplicaManager, id: Partiti
             && metadata_role::is_directory_online(&replicas.metadata.image(), id))
 }
 
-pub(super) fn recovery_action(replicas: &ReplicaManager, id: PartitionId) -> RecoveryAction {
-    replicas.offline.borrow().get(&id).map_or(RecoveryAction::Wait, |offline| offline.recovery_action)
+fn step(replicas: &ReplicaManager, id: PartitionId) -> Option<Step> {
+    replicas.steps.borrow().get(&id).copied()
 }
 
-fn refuses(offline_reason: &OfflineReason, recovery_action: RecoveryAction) -> bool {
+fn refuses(offline_reason: &OfflineReason, step: Option<Step>) -> bool {
     match offline_reason {
-        OfflineReason::LogLost => recovery_action != RecoveryAction::HandOver,
+        OfflineReason::LogLost => !matches!(step, Some(Step::HandOver { .. })),
         // The controller bumps the epoch when it removes failed brokers from the ISR. Kafka's controller may
         // process a refusal only after that, and would then take the last ISR member offline.
         OfflineReason::EpochUsed { can_hand_over, .. } => *can_hand_over,
@@ -189,8 +261,16 @@ pub(super) fn take_offline(
     role: &RoleAssignment,
     offline_reason: &OfflineReason,
 ) -> Result<(), ResponseError> {
-    let recovery_action = recovery_action(replicas, role.id);
-    let is_refused = refuses(offline_reason, recovery_action);
+    let (now, Assignment { leader, isr, .. }) = (replicas.io.now(), &role.assignment);
+    let was_fetching = replicas.follows_metadata_log()
+        && ![NO_LEADER, replicas.broker_id()].contains(leader)
+        && isr.contains(&replicas.broker_id())
+        && replicas.table.get(role.id).is_some()
+        && !matches!(offline_reason, OfflineReason::DirectoryFailed(_) | OfflineReason::LogLost);
+    let refuse_at = replicas.offline.borrow().get(&role.id).map(|offline| offline.refuse_at);
+    let quiet_at = refuse_at.unwrap_or(now.after(replicas.config.follower.wait_max.saturating_mul(2)));
+    let refuse_at = if was_fetching { quiet_at } else { now };
+    let is_refused = refuses(offline_reason, step(replicas, role.id)) && now >= refuse_at;
     let backoff = if matches!(offline_reason, OfflineReason::NotCreated(_)) {
         LOG_CREATION_BACKOFF
     } else {
@@ -211,7 +291,7 @@ pub(super) fn take_offline(
         is_refused,
         has_directory_failed: matches!(offline_reason, OfflineReason::DirectoryFailed(_)),
         is_new: role.is_new,
-        recovery_action,
+        refuse_at,
     };
     let before = replicas.offline.borrow_mut().insert(role.id, offline);
     if before.as_ref().is_none_or(|before| before.is_refused != is_refused) {
@@ -230,11 +310,16 @@ pub(super) fn latest_assignment(
     id: PartitionId,
     assigned: &Assignment,
 ) -> Option<Assignment> {
+    let known = known_assignment(replicas, id)?;
+    let is_older =
+        (known.leader_epoch, known.partition_epoch) < (assigned.leader_epoch, assigned.partition_epoch);
+    Some(if is_older { assigned.clone() } else { known })
+}
+
+/// The partition's state in the metadata.
+pub(super) fn known_assignment(replicas: &ReplicaManager, id: PartitionId) -> Option<Assignment> {
     let image = replicas.metadata.image();
     let state = image.partition_state(id)?;
-    if (state.leader_epoch, state.partition_epoch) < (assigned.leader_epoch, assigned.partition_epoch) {
-        return Some(assigned.clone());
-    }
     Some(Assignment {
         leader: state.leader,
         leader_epoch: state.leader_epoch,
@@ -244,28 +329,36 @@ pub(super) fn latest_assignment(
     })
 }
 
-/// The replicas on this shard that should give up their roles because their disks are full or their logs are corrupt.
+/// The replicas on this shard that should give up their roles, because of their disks or their logs.
 pub(super) fn replicas_to_resign(replicas: &ReplicaManager) -> Vec<PartitionId> {
-    let has_room = |volume: &Rc<Volume>| volume.all_disks_have_space();
-    // This avoids checking thousands of healthy leaders every second.
-    if replicas.damage.borrow().is_empty() && replicas.storage.volumes().iter().all(has_room) {
-        return Vec::new();
-    }
     let is_unfit = |replica: &Rc<Replica>| {
-        let found = replica
-            .as_leader(|leadership| offline_reason(replicas, replica.id(), leadership.assignment(), false));
-        found.flatten().is_some()
-    };
-    let image = replicas.metadata.image();
-    let holds_up_leader = |replica: &Rc<Replica>| {
-        let is_awaited = |state: &Partition| {
-            state.placement.isr.contains(&image.broker.id)
-                && replica.epoch_under(state.leader).is_some()
-                && image.live_broker(state.leader).is_some()
+        let id = replica.id();
+        let as_follower = || {
+            let known = known_assignment(replicas, id)
+                .filter(|it| replica.epoch_under(it.leader) == Some(it.leader_epoch))?;
+            // A lock that is held for a moment is no reason.
+            let is_passing = |why: &OfflineReason| {
+                matches!(why, OfflineReason::DiskFull) && !replica.lacks_space_to_follow()
+            };
+            offline_reason(replicas, id, &known, false)
+                .filter(|why| !is_passing(why) && known.leader != NO_LEADER)
         };
-        cannot_follow(replicas, replica) && image.partition_state(replica.id()).is_some_and(is_awaited)
+        let as_leader = replica.as_leader(|leadership| leadership.assignment().clone());
+        as_leader
+            .map_or_else(as_follower, |assignment| offline_reason(replicas, id, &assignment, false))
+            .is_some()
     };
-    replicas.table.ids_where(|replica| is_unfit(replica) || holds_up_leader(replica))
+    let has_room = |volume: &Rc<Volume>| volume.all_disks_have_space();
+    if !replicas.storage.volumes().iter().all(has_room)
+        || replicas.verdict.borrow().demoted.contains_key(&replicas.broker_id())
+    {
+        return replicas.table.ids_where(is_unfit);
+    }
+    // This avoids checking thousands of healthy replicas every second.
+    let (damage, stuck, steps) =
+        (replicas.damage.borrow(), replicas.fetchers.stuck.borrow(), replicas.steps.borrow());
+    let suspects = BTreeSet::from_iter(damage.keys().chain(stuck.keys()).chain(steps.keys()).copied());
+    suspects.into_iter().filter(|id| replicas.table.get(*id).as_ref().is_some_and(is_unfit)).collect()
 }
 
 /// Whether a replica's response to LeaderAndIsr would now differ from the one that the controller may have received.
@@ -281,13 +374,13 @@ pub(super) fn has_changed(replicas: &ReplicaManager) -> bool {
             return false;
         };
         let would_refuse = match offline_reason(replicas, *id, &now, false) {
-            Some(offline_reason) => refuses(&offline_reason, offline.recovery_action),
+            Some(offline_reason) => refuses(&offline_reason, step(replicas, *id)),
             None => replicas.storage.log(*id).is_none() && !can_create,
         };
         let is_due = replicas.io.now() >= offline.retry_at;
         is_due
             && (would_refuse != offline.is_refused
-                || offline.recovery_action == RecoveryAction::Create && can_create)
+                || matches!(step(replicas, *id), Some(Step::Lead { .. })) && can_create)
     };
     replicas.has_eligibility_changed.take()
         || replicas.offline.borrow().iter().any(is_different)
@@ -298,11 +391,14 @@ impl fmt::Display for OfflineReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             OfflineReason::DirectoryFailed(cause) => write!(f, "its log directory has failed: {cause}"),
-            OfflineReason::Damaged(cause) => write!(
+            OfflineReason::MustCopy(cause) => write!(f, "{cause}. It is copied again from the leader"),
+            OfflineReason::Trimmed => write!(
                 f,
-                "its log is damaged: {cause}. Stop the broker, move the partition's directory out of log.dirs and restart the broker. \
-                 It then fetches the log from the leader. Keep the directory until the replica is in the ISR again"
+                "its first segments are missing. If another replica has those records, it is copied again from the leader"
             ),
+            OfflineReason::DiskSlow => {
+                write!(f, "its disk is slow or hangs. It resumes once the disk has recovered")
+            }
             OfflineReason::DiskFull => {
                 write!(
                     f,

@@ -47,6 +47,9 @@ impl ReplicaManager {
             true => replica.note_change(now),
             false => replica.update_high_watermark(now),
         }
+        if fetched.stored < replica.log().high_watermark() && replica.log().options().compact {
+            self.storage.keep_tombstones(id);
+        }
         isr::maybe_expand(self, &replica);
         Ok(())
     }

@@ -129,11 +129,18 @@ async fn repeat_until_recorded(replicas: Rc<ReplicaManager>, replica: Rc<Replica
     }
 }
 
-/// Handles a change of the leader's state: wakes waiting requests, advances the high watermark, and proposes
-/// to expand the ISR if possible.
+/// Handles a change of the leader's state: wakes waiting requests, advances the high watermark, and proposes to drop ill followers
+/// from the ISR or to expand it.
 pub(super) fn on_leader_state_change(replicas: &Rc<ReplicaManager>, replica: &Rc<Replica>) {
+    let shrink = replica.as_leader_mut(|leadership| {
+        leadership.avoid(&replicas.verdict.borrow().avoided, || replicas.min_isr(replica.id()));
+        leadership.isr_without_avoided()
+    });
     replica.note_change(replicas.io.cached_now());
-    maybe_expand(replicas, replica);
+    match shrink.flatten() {
+        Some(proposal) => propose(replicas, replica, proposal),
+        None => maybe_expand(replicas, replica),
+    }
 }
 
 pub(super) fn log_expansion(replica: &Replica, before: &[i32], isr: &[i32]) {

@@ -9,10 +9,12 @@ use thalweg_engine_core::unit::Offset;
 use thalweg_protocol::CurrentLeader;
 use uuid::Uuid;
 
-use super::{DEBUGGING_REPLICA, ReplicaManager, eligibility};
+use super::{ReplicaManager, eligibility};
 use crate::bounds::REPLACED_LEADER_SILENCE;
 use crate::leadership::{Assignment, Leadership};
+use crate::membership::Membership;
 use crate::replica::Replica;
+use crate::report::DEBUGGING_REPLICA;
 
 impl ReplicaManager {
     /// The log of a partition that this broker leads, for appends and for clients' reads.
@@ -28,14 +30,36 @@ impl ReplicaManager {
         replica.map(|replica| Rc::clone(replica.log())).ok_or(ResponseError::NotLeaderOrFollower)
     }
 
-    /// Whether a leader that is cut off from the controller has evidence of its successor: an ISR member that the controller has
-    /// reached no longer fetches. The successor would truncate what this leader accepts with `acks=1`. The replica keeps its role,
-    /// because the session may turn out to be alive.
+    /// Whether this broker's metadata may be wrong without its hearing of it: it is isolated from the other brokers, or they have gone on
+    /// after its session has ended.
     #[inline]
-    fn is_replaced(&self, replica: &Replica) -> bool {
-        let Some(other) = self.membership.as_ref().and_then(|membership| membership.fenced_by()) else {
-            return false;
-        };
+    pub fn cannot_vouch(&self) -> bool {
+        self.membership.as_ref().is_some_and(|membership| membership.cannot_vouch())
+    }
+
+    /// Whether a leader has evidence that it may have a successor, which would truncate what this one accepts with `acks=1`. The replica
+    /// keeps its role, because the evidence may pass.
+    #[inline]
+    pub(super) fn is_replaced(&self, replica: &Replica) -> bool {
+        let membership = self.membership.as_ref().filter(|membership| membership.may_be_replaced());
+        membership.is_some_and(|membership| self.may_have_successor(membership, replica))
+    }
+
+    /// Nobody can take a partition from the last member of its ISR. That one stops only if rights may have been revoked.
+    #[cold]
+    fn may_have_successor(&self, membership: &Membership, replica: &Replica) -> bool {
+        let isr =
+            replica.as_leader(|leadership| Vec::from_iter(leadership.maximal_isr())).unwrap_or_default();
+        if membership.is_outdated() {
+            let has_rights =
+                self.config.authorizer.is_some() || self.metadata.image().users().next().is_some();
+            return isr.len() > 1 || has_rights;
+        }
+        if membership.cannot_vouch() && isr.iter().any(|id| self.verdict.borrow().cut.contains(id)) {
+            return true;
+        }
+        // An ISR member that the controller has reached no longer fetches.
+        let Some(other) = membership.fenced_by() else { return false };
         let has_left = |leadership: &Leadership| {
             let lag = leadership.lag(other, replica.log().end(), self.io.cached_now());
             leadership.assignment().isr.contains(&other)
@@ -50,7 +74,7 @@ impl ReplicaManager {
     /// As [`leader_log`](Self::leader_log).
     #[inline]
     pub fn readable_log(&self, id: PartitionId, from_any: bool) -> Result<Rc<Log>, ResponseError> {
-        match self.table.get(id).filter(|replica| from_any && !replica.is_stopped()) {
+        match self.table.get(id).filter(|replica| from_any && !replica.is_stopped() && !self.cannot_vouch()) {
             Some(replica) => Ok(Rc::clone(replica.log())),
             None => self.leader_log(id),
         }
@@ -140,9 +164,9 @@ impl ReplicaManager {
         self.with_leadership(id, |leadership| leadership.assignment().clone())
     }
 
-    /// Whether a replica of this shard is offline, or the recovery of lost logs is still running.
+    /// Whether a replica of this shard is offline, or the comparison of logs is still running.
     pub fn tracks_offline_replicas(&self) -> bool {
-        !self.offline.borrow().is_empty() || self.is_recovering.get()
+        !self.offline.borrow().is_empty() || self.is_comparing.get()
     }
 
     pub(super) fn with_leadership<R>(

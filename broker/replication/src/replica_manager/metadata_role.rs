@@ -11,18 +11,20 @@ use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
 use thalweg_engine_core::id::{ByPartition, PartitionId, TopicPartition};
+use thalweg_engine_core::journal::standing::Standing;
 use thalweg_metadata::{MetadataImage, directory};
 use thalweg_net::Endpoint;
 use thalweg_runtime::{Turns, join_in_batches, on_all_shards};
 use uuid::Uuid;
 
-use super::lost_log::RecoveryAction;
 use super::{ReplicaManager, RoleAssignment, eligibility, isr};
 use crate::bounds::ROLE_CHANGES_MAX;
 use crate::canary::Canary;
+use crate::decision::Step;
 use crate::electability::Electability;
 use crate::leadership::{Assignment, Registration};
 use crate::replica::{NO_LEADER, Replica};
+use crate::report::Trust;
 use crate::statistics::Reassigning;
 
 /// The reason why the broker applies a partition's state from the image.
@@ -39,32 +41,21 @@ pub enum UpdateReason {
     Changed,
 }
 
-/// Conditions that prevent a shard's replicas from leading, apart from the state of their logs and disks.
+/// For each partition, a leader epoch in which this broker must not lead any more.
 #[derive(Default)]
-pub(super) struct Restrictions {
-    /// For each partition, a leader epoch in which this broker must not lead any more.
-    retired_epochs: RefCell<ByPartition<i32>>,
-    /// Replicas whose logs may lack records that the controller assumes they have. They stay marked as lost
-    /// until they are in the ISR.
-    rebuilding: RefCell<HashSet<PartitionId>>,
-}
+pub(super) struct RetiredEpochs(RefCell<ByPartition<i32>>);
 
-impl Restrictions {
-    pub(super) fn retire_epoch(&self, id: PartitionId, leader_epoch: i32) {
-        self.retired_epochs.borrow_mut().insert(id, leader_epoch);
+impl RetiredEpochs {
+    pub(super) fn retire(&self, id: PartitionId, leader_epoch: i32) {
+        self.0.borrow_mut().insert(id, leader_epoch);
     }
 
-    pub(super) fn is_epoch_retired(&self, id: PartitionId, leader_epoch: i32) -> bool {
-        self.retired_epochs.borrow().get(&id) == Some(&leader_epoch)
-    }
-
-    pub(super) fn is_rebuilding(&self, id: PartitionId) -> bool {
-        self.rebuilding.borrow().contains(&id)
+    pub(super) fn has(&self, id: PartitionId, leader_epoch: i32) -> bool {
+        self.0.borrow().get(&id) == Some(&leader_epoch)
     }
 
     pub(super) fn forget(&self, id: PartitionId) {
-        self.retired_epochs.borrow_mut().remove(&id);
-        self.rebuilding.borrow_mut().remove(&id);
+        self.0.borrow_mut().remove(&id);
     }
 }
 
@@ -77,7 +68,7 @@ impl ReplicaManager {
     }
 
     /// The replicas on all shards that have no log but still need a directory assignment: the controller must
-    /// elect them, so that they can hand leadership over to the replicas that have the records (`lost_log`).
+    /// elect them, so that they can hand leadership over to the replicas that have the records (`comparison`).
     pub async fn interim_leaders(self: &Rc<Self>) -> Vec<PartitionId> {
         let found = on_all_shards(self, |there| async move {
             let offline = there.offline.borrow();
@@ -106,8 +97,10 @@ fn offline_here(replicas: &ReplicaManager) -> Vec<PartitionId> {
     let refused = offline.iter().filter(|(_, offline)| offline.is_refused && !offline.has_directory_failed);
     // Leave out rebuilding replicas that have not taken their roles: they may have to be elected to hand the
     // partition over.
-    let rebuilding = replicas.restrictions.rebuilding.borrow();
-    let rebuilding = rebuilding.iter().filter(|id| !offline.contains_key(id));
+    let incomplete = replicas.storage.partitions_with(|standing| standing.is_incomplete);
+    let rebuilding = incomplete
+        .iter()
+        .filter(|id| !offline.contains_key(id) && Electability::of(&image, **id).is_marked_lost);
     // The controller treats a directory that is still unknown after a migration as online, so these replicas
     // must be reported.
     let unreachable = replicas.unreachable.borrow();
@@ -122,7 +115,7 @@ fn offline_here(replicas: &ReplicaManager) -> Vec<PartitionId> {
 pub(super) fn must_not_change(replicas: &ReplicaManager, id: PartitionId) -> bool {
     replicas.follows_metadata_log()
         && Electability::of(&replicas.metadata.image(), id).is_replacing_others
-        && eligibility::lacks_records(replicas, id)
+        && replicas.trust(id) != Trust::Complete
         && !Canary::ReassignmentCompletedWithoutLog.is_active()
 }
 
@@ -159,7 +152,7 @@ pub(super) async fn update(
         && leader == replicas.broker_id()
         && !Canary::RestartedLeaderKeepsEpoch.is_active()
     {
-        replicas.restrictions.retire_epoch(id, leader_epoch);
+        replicas.retired_epochs.retire(id, leader_epoch);
     }
     if arrival == UpdateReason::Added && role.assignment.replicas.len() == 1 && !role.is_new {
         tracing::warn!(
@@ -169,7 +162,7 @@ pub(super) async fn update(
             role.name
         );
     }
-    track_rebuilding(replicas, &role, arrival);
+    track_rebuilding(replicas, &role, arrival).await;
     replicas.take_role(role).await
 }
 
@@ -208,26 +201,32 @@ fn current_role(replicas: &ReplicaManager, id: PartitionId, arrival: UpdateReaso
     })
 }
 
-/// Tracks whether the replica is rebuilding its log. An eligible leader replica stays marked as lost across a
-/// restart, which identifies an interrupted rebuild.
-fn track_rebuilding(replicas: &ReplicaManager, role: &RoleAssignment, arrival: UpdateReason) {
+/// An eligible leader replica that rebuilds its log is incomplete, and stays marked as lost, until it is in the ISR. That mark outlasts a
+/// restart, and so identifies an interrupted rebuild.
+async fn track_rebuilding(replicas: &ReplicaManager, role: &RoleAssignment, arrival: UpdateReason) {
     let (id, electability) = (role.id, Electability::of(&replicas.metadata.image(), role.id));
     let is_in_isr = role.assignment.isr.contains(&replicas.broker_id());
     // A replica that is marked lost gets into the ISR only by catching up.
-    let has_caught_up =
-        is_in_isr && electability.is_marked_lost && role.assignment.leader != replicas.broker_id();
+    let has_caught_up = is_in_isr
+        && electability.is_marked_lost
+        && role.assignment.leader != replicas.broker_id()
+        && replicas.table.get(id).is_some();
     // A partition's only replica has no source to rebuild from, and would stay marked as lost forever.
     let is_done = has_caught_up
         || role.assignment.replicas.len() == 1
-        || !is_in_isr && !electability.is_fallback_leader
-        || eligibility::recovery_action(replicas, id) == RecoveryAction::Create;
+        || !is_in_isr && !electability.is_fallback_leader;
     let may_be_partial = arrival == UpdateReason::AtStart
         || replicas.storage.log(id).is_none() && !role.is_new
-        || replicas.storage.is_rewound(id);
-    let begins = may_be_partial && electability.is_marked_lost && electability.is_fallback_leader;
-    let mut rebuilding = replicas.restrictions.rebuilding.borrow_mut();
-    let has_changed = if is_done { rebuilding.remove(&id) } else { begins && rebuilding.insert(id) };
-    if has_changed {
+        || replicas.storage.aside(id).is_some();
+    let is_leading = matches!(replicas.steps.borrow().get(&id), Some(Step::Lead { .. }));
+    let was_incomplete = replicas.storage.standing(id).is_incomplete;
+    if is_done {
+        replicas.forget_incomplete(id).await;
+    } else if may_be_partial && !is_leading && electability.is_marked_lost && electability.is_fallback_leader
+    {
+        replicas.storage.note_standing(id, Standing::INCOMPLETE);
+    }
+    if replicas.storage.standing(id).is_incomplete != was_incomplete {
         replicas.has_eligibility_changed.set(true);
     }
 }

@@ -1,15 +1,17 @@
 //! The replication service of one shard. Its methods are grouped by caller in the submodules.
 
 mod acknowledgement;
+mod comparison;
 mod damage;
 mod disk_watch;
 mod eligibility;
 mod follower_fetch;
+mod health;
 mod isr;
 mod lookup;
-mod lost_log;
 mod metadata_role;
 mod role;
+mod standing;
 mod status;
 mod stray;
 mod subscription;
@@ -22,30 +24,30 @@ use std::sync::Arc;
 
 use thalweg_config::BrokerConfig;
 use thalweg_engine_core::id::{ByPartition, PartitionId, TopicPartition};
+use thalweg_engine_core::reactor::sync::Notify;
 use thalweg_metadata::{ControlPlane, Metadata};
 use thalweg_net::Connector;
-use thalweg_runtime::{LogLimiter, Shard};
+use thalweg_runtime::{CONTROLLER_SHARD, LogLimiter, Shard};
 
 use self::damage::Damage;
 use self::eligibility::Offline;
-use self::metadata_role::Restrictions;
+use self::metadata_role::RetiredEpochs;
 use self::role::{RoleLocks, Tombstones};
 use self::subscription::Subscriptions;
+use crate::decision::Step;
 use crate::fetcher;
 use crate::membership::Membership;
 use crate::replica::ReplicaTable;
 use crate::statistics::ReplicationTotals;
+use crate::suspicion::Verdict;
 use crate::tier::{RemoteTier, Tier};
 
 pub use acknowledgement::{ReplicationWait, WaitCondition};
+pub use health::PROBE_SOFTWARE;
 pub use lookup::check_leader_epoch;
-pub use lost_log::{DELETED_END, LogStart, ON_MISSING_DISK};
 pub use metadata_role::UpdateReason;
 pub use role::{RoleAssignment, RoleChange};
 pub use stray::{FoundLog, StrayReason};
-
-/// The replica id with which ListOffsets queries the local log of any replica, leader or not.
-pub const DEBUGGING_REPLICA: i32 = -2;
 
 /// The services and settings that a [`ReplicaManager`] needs.
 pub struct Dependencies {
@@ -79,12 +81,17 @@ pub struct ReplicaManager {
     /// Replicas whose logs may be in a directory that was offline at startup, and would come back with it.
     unreachable: RefCell<ByPartition<TopicPartition>>,
     offline: RefCell<ByPartition<Offline>>,
-    restrictions: Restrictions,
+    retired_epochs: RetiredEpochs,
     /// A replica has gone offline or come back. The controller may have missed that, because its request may
     /// have timed out.
     has_eligibility_changed: Cell<bool>,
-    /// The task that recovers lost logs is running.
-    is_recovering: Cell<bool>,
+    /// The task that compares logs with those of other replicas is running.
+    is_comparing: Cell<bool>,
+    /// What its last round has decided.
+    steps: RefCell<ByPartition<Step>>,
+    is_checking_logs: Cell<bool>,
+    verdict: RefCell<Verdict>,
+    verdict_changes: Notify,
     /// The corruption that reads have found in logs. An entry outlasts a StopReplica that keeps the log.
     damage: RefCell<ByPartition<Damage>>,
 }
@@ -116,6 +123,7 @@ impl ReplicaManager {
             tier: Rc::clone(&tier),
             restart_failures: LogLimiter::new(),
             known: fetcher::Known::default(),
+            stuck: RefCell::default(),
         });
         shard.register(ReplicaManager {
             shard: Rc::clone(shard),
@@ -134,9 +142,13 @@ impl ReplicaManager {
             undeleted: RefCell::default(),
             unreachable: RefCell::default(),
             offline: RefCell::default(),
-            restrictions: Restrictions::default(),
+            retired_epochs: RetiredEpochs::default(),
             has_eligibility_changed: Cell::new(false),
-            is_recovering: Cell::new(false),
+            is_comparing: Cell::new(false),
+            steps: RefCell::default(),
+            is_checking_logs: Cell::new(false),
+            verdict: RefCell::default(),
+            verdict_changes: Notify::new(),
             damage: RefCell::default(),
         })
     }
@@ -149,8 +161,11 @@ impl ReplicaManager {
         self.tier.set(tier);
     }
 
-    /// Starts this shard's periodic ISR check. A standalone broker has none.
+    /// Starts this shard's periodic checks. A standalone broker only watches its disks.
     pub fn start(self: &Rc<Self>) {
+        if self.id == CONTROLLER_SHARD {
+            self.io.spawn("health", health::watch(Rc::clone(self))).detach();
+        }
         let Some(membership) = &self.membership else { return };
         self.io
             .spawn("ISR expiration", isr::expire_followers(Rc::clone(self), membership.lag_max()))

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use kafka_protocol::error::ResponseError;
 use thalweg_engine_core::id::{ByPartition, PartitionId, TopicPartition};
 use thalweg_engine_core::io::Monotonic;
-use thalweg_engine_core::log::LogOptions;
+use thalweg_engine_core::log::{Log, LogOptions};
 use thalweg_engine_core::reactor::Boxed;
 use thalweg_engine_core::reactor::sync::Notify;
 use thalweg_metadata::log_options;
@@ -17,9 +17,11 @@ use thalweg_net::Endpoint;
 use thalweg_runtime::{Turns, join_in_batches, on_all_shards, scatter};
 
 use super::eligibility::{self, OfflineReason};
-use super::{ReplicaManager, UpdateReason, isr, lost_log, metadata_role};
+use super::{ReplicaManager, UpdateReason, comparison, isr, metadata_role};
 use crate::bounds::ROLE_CHANGES_MAX;
 use crate::bounds::{DISK_CHECK_INTERVAL, REPLICA_TOMBSTONES_KEPT};
+use crate::decision::Step;
+use crate::electability::Electability;
 use crate::leadership::{Assignment, Leadership};
 use crate::membership::Membership;
 use crate::replica::{NO_LEADER, Replica};
@@ -162,6 +164,9 @@ impl ReplicaManager {
             if !role.assignment.replicas.contains(&broker_id) {
                 return Err(ResponseError::UnknownTopicOrPartition);
             }
+            if role.assignment.isr.contains(&broker_id) && self.storage.aside(role.id).is_some() {
+                Box::pin(self.finish_copy(role.id)).await;
+            }
             // A KRaft controller also marks the election of the last known leader as unclean, although no
             // operator has accepted data loss.
             let is_loss_accepted =
@@ -190,12 +195,10 @@ impl ReplicaManager {
                 return Err(ResponseError::StaleControllerEpoch);
             }
             let replica = match &known {
-                Some(replica) => {
-                    self.storage.accept_rewound(role.id).await;
-                    Rc::clone(replica)
-                }
+                Some(replica) => Rc::clone(replica),
                 None => self.create(&role).await?,
             };
+            self.settle_standing(&role, may_be_empty, replica.log()).await;
             if self.offline.borrow_mut().remove(&role.id).is_some() {
                 self.has_eligibility_changed.set(true);
             }
@@ -204,6 +207,33 @@ impl ReplicaManager {
             self.announce(&replica).await;
             Ok(())
         })
+    }
+
+    /// The replica takes its role, so nobody relies any more on what its log may lack. An eligible leader replica that begins to rebuild
+    /// is the exception.
+    async fn settle_standing(self: &Rc<Self>, role: &RoleAssignment, may_be_empty: bool, log: &Log) {
+        let (id, leads) = (role.id, role.assignment.leader == self.broker_id());
+        let has_won = matches!(self.steps.borrow().get(&id), Some(Step::Lead { .. }));
+        if has_won {
+            self.steps.borrow_mut().insert(id, Step::Keep);
+        }
+        let is_accepted = has_won || may_be_empty && leads;
+        if self.storage.standing(id).is_incomplete {
+            let electability = Electability::of(&self.metadata.image(), id);
+            if is_accepted || may_be_empty || !(electability.is_fallback_leader && electability.may_rebuild) {
+                self.forget_incomplete(id).await;
+                self.has_eligibility_changed.update(|has_changed| has_changed || self.follows_metadata_log());
+            }
+        }
+        if is_accepted && self.storage.aside(id).is_some() {
+            Box::pin(self.keep_former_log(id)).await;
+        }
+        if leads {
+            self.fetchers.stuck.borrow_mut().remove(&id);
+        }
+        if self.is_trimmed(log) {
+            comparison::start(self);
+        }
     }
 
     /// Tells tiered storage and the topic's subscriber that the replica's role has changed.
@@ -218,7 +248,8 @@ impl ReplicaManager {
         replica.note_reassignment(role.reassigning);
         replica.begin_epoch(leader_epoch, leader == broker_id);
         if leader == broker_id {
-            replica.become_leader(broker_id, role.assignment, now, membership.lag_max());
+            let deleted_below = self.start_for_follower(replica.log());
+            replica.become_leader(broker_id, role.assignment, deleted_below, now, membership.lag_max());
             metadata_role::apply_min_isr(self, replica);
             let unchanged =
                 |leadership: &Leadership| leadership.proposal(leadership.assignment().isr.clone());
@@ -228,6 +259,7 @@ impl ReplicaManager {
                 // Clears the recovery state (KIP-704), which would otherwise excuse a later loss of the log.
                 isr::propose(self, replica, proposal);
             }
+            isr::on_leader_state_change(self, replica);
         } else if membership.is_stopping() && !metadata_role::is_still_awaited(self, &role.assignment) {
             // A stopping broker must not fetch in the new epoch: that would bring it back into the ISR, which
             // Kafka 3.2.0's controller allows (KAFKA-14140).
@@ -264,15 +296,21 @@ impl ReplicaManager {
         if let Some(replica) = self.table.get(role.id) {
             if replica.is_leader() && self.follows_metadata_log() {
                 // Stopping discards any ISR proposal in flight, so the replica must not lead in this epoch again.
-                self.restrictions.retire_epoch(role.id, replica.leader_epoch());
+                self.retired_epochs.retire(role.id, replica.leader_epoch());
             }
             replica.stop(role.assignment.leader_epoch);
+        }
+        let response = eligibility::take_offline(self, role, offline_reason);
+        if matches!(
+            offline_reason,
+            OfflineReason::LogLost | OfflineReason::Trimmed | OfflineReason::MustCopy(_)
+        ) {
+            comparison::start(self);
+        }
+        if let Some(replica) = self.table.get(role.id) {
             self.announce(&replica).await;
         }
-        if matches!(offline_reason, OfflineReason::LogLost) {
-            lost_log::start(self);
-        }
-        eligibility::take_offline(self, role, offline_reason)
+        response
     }
 
     /// Opens the replica on the existing log, or on a new one.
@@ -302,7 +340,6 @@ impl ReplicaManager {
                 eligibility::take_offline(self, role, &OfflineReason::NotCreated(error.to_string()));
             ResponseError::KafkaStorageError
         })?;
-        self.storage.accept_rewound(role.id).await;
         self.apply_later_options(role).await;
         let replica = Rc::new(Replica::new(log, &self.table));
         self.unreachable.borrow_mut().remove(&role.id);
@@ -344,7 +381,7 @@ impl ReplicaManager {
         }
         self.table.remove(id);
         if self.follows_metadata_log() {
-            self.restrictions.forget(id);
+            self.retired_epochs.forget(id);
             // If the offline directory comes back, the log in it is a stray.
             self.unreachable.borrow_mut().remove(&id);
         } else {
@@ -371,7 +408,7 @@ impl ReplicaManager {
     /// Deletes the log. Succeeds only if no log remains, because it would block a new topic with the same name.
     pub(super) async fn delete(&self, id: PartitionId) -> Result<(), String> {
         self.offline.borrow_mut().remove(&id);
-        self.damage.borrow_mut().remove(&id);
+        self.forget_defects(id);
         if self.unreachable.borrow().contains_key(&id) {
             return Err("it may be in an offline directory of log.dirs".to_owned());
         }
@@ -436,11 +473,16 @@ impl RoleLocks {
     pub(super) async fn lock(&self, id: PartitionId) -> RoleLock<'_> {
         loop {
             let unlocked = self.unlocked.notified();
-            if self.locked.borrow_mut().insert(id) {
-                return RoleLock(self, id);
+            if let Some(lock) = self.try_lock(id) {
+                return lock;
             }
             unlocked.await;
         }
+    }
+
+    pub(super) fn try_lock(&self, id: PartitionId) -> Option<RoleLock<'_>> {
+        let is_free = self.locked.borrow_mut().insert(id);
+        is_free.then(|| RoleLock(self, id))
     }
 }
 

@@ -126,15 +126,20 @@ impl ReplicaManager {
         if self.table.get(id).is_some() { Ok(()) } else { self.rename(id, reason).await }
     }
 
+    /// Cancels the log's move to another log directory, if there is one.
+    pub(super) async fn cancel_move(&self, id: PartitionId) -> Result<(), StorageError> {
+        match self.storage.log(id).filter(|log| log.relocation().is_some()) {
+            Some(log) => self.storage.relocate(id, log.volume().dir()).await.map(drop),
+            None => Ok(()),
+        }
+    }
+
     async fn rename(&self, id: PartitionId, reason: &StrayReason) -> Result<(), StorageError> {
         let Some(log) = self.storage.log(id) else { return Ok(()) };
-        if log.relocation().is_some() {
-            // This cancels the move to another log directory.
-            self.storage.relocate(id, log.volume().dir()).await?;
-        }
+        self.cancel_move(id).await?;
         let directory = log.directory();
         if let Some(stray) = self.storage.mark_stray(id).await? {
-            self.damage.borrow_mut().remove(&id);
+            self.forget_defects(id);
             tracing::warn!(
                 event = "stray_log",
                 "Log in {} marked stray and renamed to {}: {reason}. It may be the only copy of its records; see \"marked stray\" in \
@@ -142,6 +147,7 @@ impl ReplicaManager {
                 directory.display(),
                 stray.display()
             );
+            self.keep_former_log(id).await;
         }
         Ok(())
     }

@@ -21,7 +21,7 @@ use thalweg_engine_io::error::IoFailure;
 use thalweg_engine_io::io::DirEntry;
 use thalweg_engine_io::reactor::Io;
 use thalweg_engine_io::small_file::{read_file, write_file};
-use thalweg_engine_journal::journal::sidecar::Corrupt;
+use thalweg_engine_journal::journal::standing::Standing;
 use thalweg_engine_log::log::{Log, Rescan, rebuild_epochs};
 
 use super::directory::{live, segments_on_disk};
@@ -248,7 +248,7 @@ pub(super) async fn rebuild(logs: &mut Logs, writeback: &mut Writeback) -> Resul
 async fn rescan_and_mark(log: Rc<Log>, rescan: Rescan, was_replica: bool) -> Result<(), IoFailure> {
     let Some(offset) = rescan.run(&log).await? else { return Ok(()) };
     if was_replica || log.to_seed().high_watermark.is_some() {
-        let name = Corrupt { partition: log.id(), offset }.file_name();
+        let name = Standing::damaged_at(offset).file_name(log.id());
         // The new base checkpoint syncs the directory.
         match write_file(log.io(), &log.volume().dir().join(name), Bytes::new()).await {
             Err(failure) if failure.is_no_space() => tracing::warn!(

@@ -1,5 +1,4 @@
-//! Reports logs that lack records which this broker has acknowledged, and leaves a durable [`Rewound`] file for each, or
-//! a [`Trimmed`](thalweg_engine_journal::journal::sidecar::Trimmed) file if they are the oldest ones.
+//! Reports logs that lack records which this broker has acknowledged, and lowers the [`Standing`] of each, in a file.
 //!
 //! Invariant: that file is durable before the new base checkpoint replaces the record of how far the log had
 //! been written.
@@ -11,7 +10,7 @@ use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::IoFailure;
 use thalweg_engine_io::id::{PartitionId, TopicPartition};
 use thalweg_engine_io::small_file::{sync, write_file};
-use thalweg_engine_journal::journal::sidecar::Rewound;
+use thalweg_engine_journal::journal::standing::Standing;
 
 use super::checkpoints::Stored;
 use super::directory::Directory;
@@ -40,17 +39,21 @@ impl Losses {
         dir: &Directory,
         inventory: &Inventory,
         found: &HashSet<PartitionId>,
+        in_cluster: bool,
     ) -> Result<(), IoFailure> {
         let mut missing = externally_removed(&dir.past, inventory);
         missing.retain(|stored| !found.contains(&stored.id));
         for stored in &missing {
             warn_of_missing(dir, &stored.name, stored.synced.end());
         }
-        // Mark replicas as rewound: a restored directory may be an older copy, which no later checkpoint would reveal.
-        let replicas: Vec<_> =
-            missing.iter().filter(|stored| stored.high_watermark.is_some()).map(|stored| stored.id).collect();
+        // Mark replicas as incomplete: a restored directory may be an older copy, which no later checkpoint would reveal.
+        let replicas: Vec<_> = missing
+            .iter()
+            .filter(|stored| in_cluster || stored.high_watermark.is_some())
+            .map(|stored| stored.id)
+            .collect();
         self.has_any |= !missing.is_empty();
-        self.note_rewound(dir, &replicas).await
+        self.note_incomplete(dir, &replicas).await
     }
 
     /// Warns of recovered logs that end before the offset up to which a removed directory of theirs was synced.
@@ -74,16 +77,16 @@ impl Losses {
                 log.end().get()
             );
         }
-        self.note_rewound(dir, &older).await
+        self.note_incomplete(dir, &older).await
     }
 
-    pub async fn note_rewound(
+    pub async fn note_incomplete(
         &mut self,
         dir: &Directory,
         partitions: &[PartitionId],
     ) -> Result<(), IoFailure> {
         for id in partitions {
-            write_file(&dir.io, &dir.path.join(Rewound(*id).file_name()), Bytes::new()).await?;
+            write_file(&dir.io, &dir.path.join(Standing::INCOMPLETE.file_name(*id)), Bytes::new()).await?;
         }
         self.has_any |= !partitions.is_empty();
         if partitions.is_empty() { Ok(()) } else { sync(&dir.io, &dir.path).await }

@@ -219,7 +219,8 @@ pub async fn recover_as(
     let taken = directories.iter().flat_map(Surveyed::externally_removed);
     let written_elsewhere = taken.map(|stored| (stored.id, stored.synced.end())).collect();
     let directories =
-        run_on_each(io, directories, &mut report, async |it, _| it.hold_missing(&found).await).await;
+        run_on_each(io, directories, &mut report, async |it, _| it.hold_missing(&found, in_cluster).await)
+            .await;
     let held = Holdings::of_all(directories.iter().map(Surveyed::holdings));
     let all = Surroundings { options, is_tiered, in_cluster, held, written_elsewhere };
     let directories =

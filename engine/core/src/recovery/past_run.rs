@@ -16,8 +16,9 @@ use thalweg_engine_io::id::{PartitionId, ShardId, TopicPartition};
 use thalweg_engine_io::io::{DirEntry, PAGE_BYTES};
 use thalweg_engine_io::reactor::Io;
 use thalweg_engine_journal::journal::Lane;
-use thalweg_engine_journal::journal::sidecar::{Rewound, Tombstone};
+use thalweg_engine_journal::journal::sidecar::Tombstone;
 use thalweg_engine_journal::journal::spill::SpillFileId;
+use thalweg_engine_journal::journal::standing::Standing;
 use thalweg_engine_journal::remote_part;
 use uuid::Uuid;
 
@@ -42,7 +43,7 @@ pub(super) struct PastRun {
     pub tombstones: Vec<Tombstone>,
     /// The synced offset of each partition that a checkpoint has.
     pub synced_by_name: HashMap<TopicPartition, Offset>,
-    rewound: HashSet<PartitionId>,
+    incomplete: HashSet<PartitionId>,
     /// Spill files of any generation.
     spill_files: Vec<DirEntry>,
 }
@@ -93,7 +94,10 @@ impl PastRun {
             has_remote_mark: remote_part::is_marked(entries),
             tombstones: names().filter_map(Tombstone::parse).collect(),
             synced_by_name: checkpoints.synced_by_name(),
-            rewound: names().filter_map(Rewound::parse).map(|rewound| rewound.0).collect(),
+            incomplete: names()
+                .filter_map(Standing::parse)
+                .filter_map(|(id, it)| it.is_incomplete.then_some(id))
+                .collect(),
             spill_files: entries
                 .iter()
                 .filter(|it| SpillFileId::parse(&it.name).is_some())
@@ -138,9 +142,9 @@ impl PastRun {
         self.checkpoints.needed.contains_key(&shard) || !self.is_distrusted()
     }
 
-    /// Whether the partition had a [`Rewound`] file at startup.
-    pub fn was_rewound(&self, id: PartitionId) -> bool {
-        self.rewound.contains(&id)
+    /// Whether the partition had an incomplete [`Standing`] at startup.
+    pub fn was_incomplete(&self, id: PartitionId) -> bool {
+        self.incomplete.contains(&id)
     }
 
     /// Whether a later run, Kafka's or Thalweg's, has written to the segments since the checkpoint's generation ended.
@@ -162,7 +166,7 @@ impl PastRun {
     pub fn is_closed(&self, partition: &Partition) -> bool {
         let is_padded = |last: &SegmentSeed| last.bytes > 0 && last.bytes.is_multiple_of(PAGE_BYTES as u64);
         let is_copy = self.checkpoints.base.is_some() && partition.on_disk.last().is_some_and(is_padded);
-        self.last_use.has_clean_mark && !is_copy && !self.was_rewound(partition.id)
+        self.last_use.has_clean_mark && !is_copy && !self.was_incomplete(partition.id)
     }
 
     pub fn trust(&self, partition: &Partition) -> Trust {

@@ -1,7 +1,7 @@
 //! Warns of records below a recovery point that are gone, where no valid checkpoint of Thalweg's covers them.
 //!
 //! Kafka rewrites its recovery points after it has deleted or truncated a log. It may crash in between, and the entries have no
-//! topic id, so they justify only a warning. Only after a clean shutdown is the log also marked as rewound.
+//! topic id, so they justify only a warning. Only after a clean shutdown is the log also marked as incomplete.
 
 use std::cell::LazyCell;
 use std::collections::{HashMap, HashSet};
@@ -40,7 +40,7 @@ pub(super) async fn report_losses(directories: &[Settled]) {
                         log.end().get()
                     );
                     if dir.past.last_use.has_clean_mark {
-                        mark_rewound(dir, log).await;
+                        mark_incomplete(dir, log).await;
                     }
                 }
                 _ => (),
@@ -50,8 +50,8 @@ pub(super) async fn report_losses(directories: &[Settled]) {
 }
 
 /// Keeps a replica from making the others truncate to its log.
-async fn mark_rewound(dir: &Directory, log: &Log) {
-    if let Err(failure) = Losses::default().note_rewound(dir, &[log.id()]).await {
+async fn mark_incomplete(dir: &Directory, log: &Log) {
+    if let Err(failure) = Losses::default().note_incomplete(dir, &[log.id()]).await {
         tracing::warn!(
             "Failed to mark {} as incomplete, so it may lead although another replica has more records: {failure}",
             log.name()

@@ -24,7 +24,8 @@ use thalweg_engine_io::reactor::Io;
 use thalweg_engine_io::small_file::{read_file, rename, sync, write_file, write_synced};
 use thalweg_engine_journal::bounds::JOURNAL_SCAN_BYTES;
 use thalweg_engine_journal::journal::held::{HeldFile, HeldId};
-use thalweg_engine_journal::journal::sidecar::{ACCEPT_LOSS_NAME, Rewound};
+use thalweg_engine_journal::journal::sidecar::ACCEPT_LOSS_NAME;
+use thalweg_engine_journal::journal::standing::Standing;
 use thalweg_engine_journal::segment_scan::SegmentScan;
 use thalweg_engine_storage::partition_mark::mark_with_id;
 use uuid::Uuid;
@@ -255,7 +256,7 @@ pub async fn accept_journal_loss(io: &Io, dir: &Path) -> Result<Vec<Change>, IoF
 /// The step that failed.
 pub async fn keep_directory(io: &Io, dispute: &Dispute) -> Result<Vec<Change>, IoFailure> {
     let mut changes = Changes { io, done: Vec::new() };
-    changes.note_rewound(dispute).await?;
+    changes.note_incomplete(dispute).await?;
     for side in dispute.held.iter().filter(|side| side.obstacle.is_some()) {
         changes.set_aside(side, true).await?;
     }
@@ -282,7 +283,7 @@ pub async fn keep_journal(
     let mut changes = Changes { io, done: Vec::new() };
     // Make the file pending first, so that the partition stays offline until all steps are done.
     changes.set_aside(side, false).await?;
-    changes.note_rewound(dispute).await?;
+    changes.note_incomplete(dispute).await?;
     for other in &dispute.held[1..] {
         changes.set_aside(other, true).await?;
     }
@@ -342,9 +343,9 @@ impl Changes<'_> {
         sync(self.io, dir).await
     }
 
-    async fn note_rewound(&mut self, dispute: &Dispute) -> Result<(), IoFailure> {
+    async fn note_incomplete(&mut self, dispute: &Dispute) -> Result<(), IoFailure> {
         let Some(log_dir) = dispute.log_dir() else { return Ok(()) };
-        self.create_note(log_dir, &Rewound(dispute.id).file_name()).await
+        self.create_note(log_dir, &Standing::INCOMPLETE.file_name(dispute.id)).await
     }
 
     async fn set_aside(&mut self, side: &HeldSide, is_aside: bool) -> Result<(), IoFailure> {

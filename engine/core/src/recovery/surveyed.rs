@@ -77,8 +77,12 @@ impl Surveyed {
     }
 
     /// Reports the partitions that have no directory here, and holds their batches. `found` has the partitions of all log directories.
-    pub async fn hold_missing(mut self, found: &HashSet<PartitionId>) -> Result<Surveyed, StartError> {
-        self.losses.report_missing(&self.dir, &self.inventory, found).await?;
+    pub async fn hold_missing(
+        mut self,
+        found: &HashSet<PartitionId>,
+        in_cluster: bool,
+    ) -> Result<Surveyed, StartError> {
+        self.losses.report_missing(&self.dir, &self.inventory, found, in_cluster).await?;
         self.holdings.hold_missing(&self.dir, &self.survey, &self.inventory, found).await?;
         Ok(self)
     }
@@ -98,7 +102,15 @@ impl Surveyed {
         let (mut logs, mut applied) = (Logs::new(&dir, plans.len(), all.options), Vec::new());
         for (partition, mut plan) in plans {
             applied.append(&mut plan.applied);
-            opening::open(&dir, (partition, plan), all.is_tiered, &mut logs, &mut losses, &mut stale).await?;
+            opening::open(
+                &dir,
+                (partition, plan),
+                (all.is_tiered, all.in_cluster),
+                &mut logs,
+                &mut losses,
+                &mut stale,
+            )
+            .await?;
         }
 
         let mut writeback = logs.writeback();

@@ -5,10 +5,12 @@
 
 use std::cell::Cell;
 use std::ops::AddAssign;
+use std::sync::Arc;
 use std::time::Duration;
 
 use thalweg_engine_io::reactor::{Activity, FileWork, Io};
 
+use super::pulse::{Pulse, Wait};
 use crate::bounds::{COMPETING_OPERATIONS_MIN, SLOW_COMMIT};
 
 /// What a slow commit has waited for.
@@ -96,11 +98,17 @@ impl AddAssign for DelayTotals {
 pub struct Delays {
     io: Io,
     totals: Cell<DelayTotals>,
+    pulse: Arc<Pulse>,
 }
 
 impl Delays {
-    pub(super) fn new(io: &Io) -> Delays {
-        Delays { io: io.clone(), totals: Cell::default() }
+    pub(super) fn new(io: &Io, pulse: Arc<Pulse>) -> Delays {
+        Delays { io: io.clone(), totals: Cell::default(), pulse }
+    }
+
+    /// What the commits of all shards wait for on this disk now.
+    pub fn pulse(&self) -> &Arc<Pulse> {
+        &self.pulse
     }
 
     pub fn totals(&self) -> DelayTotals {
@@ -109,15 +117,15 @@ impl Delays {
 
     /// Runs a step that holds up a commit for a known `cause`.
     pub async fn wait<T>(&self, cause: DelayCause, step: impl Future<Output = T>) -> T {
-        let began = self.io.cached_now();
+        let (began, _counted) = (self.io.cached_now(), self.pulse.begin(Wait::Resource));
         let output = step.await;
         self.record(self.io.cached_now().since(began), || cause);
         output
     }
 
     /// Runs the write of a commit.
-    pub(crate) async fn write<T>(&self, write: impl Future<Output = T>) -> T {
-        let (began, before) = (self.io.cached_now(), self.io.activity());
+    pub(crate) async fn write<T>(&self, kind: Wait, write: impl Future<Output = T>) -> T {
+        let (began, before, _counted) = (self.io.cached_now(), self.io.activity(), self.pulse.begin(kind));
         let output = write.await;
         let took = self.io.cached_now().since(began);
         self.record(took, || DelayCause::of_write(took, &before, &self.io.activity()));

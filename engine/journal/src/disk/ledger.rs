@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::budget::Device;
+use super::pulse::Pulse;
 
 /// An atomic counter, aligned to prevent false sharing.
 #[derive(Debug, Default)]
@@ -26,6 +27,7 @@ pub struct Ledger {
     inode_loans: AtomicU64,
     /// The file system's budget for background I/O has the same sharers.
     pub(super) device: Arc<Device>,
+    pub(super) pulse: Arc<Pulse>,
 }
 
 impl Ledger {

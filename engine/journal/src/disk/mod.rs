@@ -14,6 +14,7 @@ mod ledger;
 pub mod linger;
 mod load;
 mod offline_links;
+mod pulse;
 mod purge;
 mod reserve_file;
 mod write_behind;
@@ -36,6 +37,8 @@ pub use ledger::{InodeLoan, Ledgers};
 pub(crate) use ledger::{Ledger, SpaceClaim};
 pub use load::Load;
 pub use offline_links::OfflineLinks;
+pub(crate) use pulse::Wait;
+pub use pulse::{Pulse, StepCounts};
 pub use purge::{purge, purge_slowly};
 pub use reserve_file::{ReserveFile, is_reserve_file};
 use thalweg_engine_io::error::{AppendError, IoFailure};
@@ -147,7 +150,7 @@ impl DiskSpace {
         DiskSpace {
             io: io.clone(),
             dir: dir.to_path_buf(),
-            delays: Delays::new(io),
+            delays: Delays::new(io, Arc::clone(&ledger.pulse)),
             free_bytes: Cell::new(UNLIMITED_BYTES),
             total_bytes: Cell::new(UNLIMITED_BYTES),
             requested: Cell::new(None),
@@ -367,7 +370,7 @@ impl DiskSpace {
     /// Runs a write that an acknowledgement waits for, and records its latency.
     pub async fn timed_write<T>(&self, write: impl Future<Output = T>) -> T {
         let began = self.io.now();
-        let output = self.delays.write(write).await;
+        let output = self.delays.write(Wait::DurableWrite, write).await;
         self.write_latency.observe(self.io.now().since(began));
         output
     }

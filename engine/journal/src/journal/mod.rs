@@ -34,6 +34,7 @@ pub mod scan;
 pub mod sidecar;
 mod space;
 pub mod spill;
+pub mod standing;
 mod stream;
 mod window;
 mod write;

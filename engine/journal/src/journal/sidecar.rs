@@ -5,7 +5,6 @@
 
 use std::str::Split;
 
-use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::id::{PartitionId, ShardId};
 
 use crate::journal::{JournalFileId, Lane};
@@ -88,68 +87,6 @@ impl Truncated {
     }
 }
 
-/// `thalweg-rewound.TOPICID.N`: the log lacks records that this broker has acknowledged. A standalone broker removes it at the start,
-/// and a cluster member once the replica may take a role.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Rewound(pub PartitionId);
-
-impl Rewound {
-    const PREFIX: &str = "thalweg-rewound.";
-
-    pub fn file_name(self) -> String {
-        format!("{}{}", Self::PREFIX, partition_name(self.0))
-    }
-
-    pub fn parse(name: &str) -> Option<Rewound> {
-        let rewound = Rewound(partition(&mut name.strip_prefix(Self::PREFIX)?.split('.'))?);
-        (rewound.file_name() == name).then_some(rewound)
-    }
-}
-
-/// `thalweg-trimmed.TOPICID.N.OFFSET`: a replica's log starts at this offset, and no deletion is known to explain
-/// that. Its first segments may have been removed by hand.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Trimmed {
-    pub partition: PartitionId,
-    pub log_start: Offset,
-}
-
-impl Trimmed {
-    const PREFIX: &str = "thalweg-trimmed.";
-
-    pub fn file_name(self) -> String {
-        format!("{}{}.{}", Self::PREFIX, partition_name(self.partition), self.log_start)
-    }
-
-    pub fn parse(name: &str) -> Option<Trimmed> {
-        let parts = &mut name.strip_prefix(Self::PREFIX)?.split('.');
-        let trimmed = Trimmed { partition: partition(parts)?, log_start: Offset::new(number(parts)?) };
-        (trimmed.file_name() == name).then_some(trimmed)
-    }
-}
-
-/// `thalweg-corrupt.TOPICID.N.OFFSET`: a read of a replica has failed at this offset. The next start reads there again before the
-/// replica takes a role.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Corrupt {
-    pub partition: PartitionId,
-    pub offset: Offset,
-}
-
-impl Corrupt {
-    const PREFIX: &str = "thalweg-corrupt.";
-
-    pub fn file_name(self) -> String {
-        format!("{}{}.{}", Self::PREFIX, partition_name(self.partition), self.offset)
-    }
-
-    pub fn parse(name: &str) -> Option<Corrupt> {
-        let parts = &mut name.strip_prefix(Self::PREFIX)?.split('.');
-        let corrupt = Corrupt { partition: partition(parts)?, offset: Offset::new(number(parts)?) };
-        (corrupt.file_name() == name).then_some(corrupt)
-    }
-}
-
 /// `thalweg-held.TOPICID.N.GENERATION[.aside]`: a [held file](crate::journal::held).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HeldId {
@@ -181,7 +118,7 @@ impl HeldId {
     }
 }
 
-fn partition_name(id: PartitionId) -> String {
+pub(super) fn partition_name(id: PartitionId) -> String {
     format!("{}.{}", id.topic.simple(), id.index)
 }
 
@@ -212,17 +149,9 @@ mod tests {
             let held = HeldId { partition, generation, is_aside: flag };
             prop_assert_eq!(Expected::parse(&expected.file_name()), Some(expected));
             prop_assert_eq!(Tombstone::parse(&tombstone.file_name()), Some(tombstone));
-            prop_assert_eq!(Rewound::parse(&Rewound(partition).file_name()), Some(Rewound(partition)));
             prop_assert_eq!(HeldId::parse(&held.file_name()), Some(held));
-            let trimmed = Trimmed { partition, log_start: Offset::new(i64::from(index)) };
-            let corrupt = Corrupt { partition, offset: trimmed.log_start };
-            prop_assert_eq!(Corrupt::parse(&corrupt.file_name()), Some(corrupt));
-            prop_assert_eq!(Corrupt::parse(&(corrupt.file_name() + &suffix)), None);
-            prop_assert_eq!(Trimmed::parse(&trimmed.file_name()), Some(trimmed));
-            prop_assert_eq!(Trimmed::parse(&(trimmed.file_name() + &suffix)), None);
             prop_assert_eq!(Expected::parse(&(expected.file_name() + &suffix)), None);
             prop_assert_eq!(Tombstone::parse(&(tombstone.file_name() + &suffix)), None);
-            prop_assert_eq!(Rewound::parse(&(Rewound(partition).file_name() + &suffix)), None);
             prop_assert_eq!(HeldId::parse(&(held.file_name() + &suffix)), None);
         }
     }

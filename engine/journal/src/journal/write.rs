@@ -17,6 +17,7 @@ use super::file::Lane;
 use super::group::Group;
 use super::space::Slot;
 use crate::bounds::{COMMIT_TIMEOUT_MS, JOURNAL_RETRY_MS};
+use crate::disk::Wait;
 
 static ZEROS: [u8; PAGE_BYTES] = [0; PAGE_BYTES];
 
@@ -78,7 +79,7 @@ impl Encoded {
             Encoded::Copied(bytes) => std::slice::from_ref(bytes),
             Encoded::Gathered(parts) => parts,
         };
-        disk.delays().write(file.write_gathered(parts, position)).await
+        disk.delays().write(Wait::CachedWrite, file.write_gathered(parts, position)).await
     }
 
     async fn write_when_there_is_room(

@@ -24,8 +24,9 @@ use super::offset_map::OffsetMap;
 #[derive(Clone, Copy)]
 pub(super) struct Rules<'a> {
     pub map: &'a OffsetMap,
+    /// Tombstones and markers whose delete horizon is not after this are removed.
     pub now_ms: i64,
-    /// The delete horizon that this pass sets: `delete.retention.ms` after `now_ms`.
+    /// The delete horizon that this pass sets: `delete.retention.ms` from now.
     pub horizon_ms: i64,
 }
 

@@ -21,7 +21,7 @@ mod transactions;
 use std::time::Duration;
 
 pub use offset_map::OffsetMap;
-pub(crate) use pass::{CleanError, clean};
+pub(crate) use pass::{CleanError, Purging, clean};
 pub use range::Range;
 
 /// The log cleaner's settings (`log.cleaner.*`).

@@ -48,6 +48,13 @@ pub struct Cleaned {
     pub bytes_after: u64,
 }
 
+/// How a pass removes the tombstones and transaction markers whose time is up.
+pub(crate) struct Purging<R> {
+    pub is_allowed: bool,
+    /// Durably records that some are removed below an offset, before a reader can miss them.
+    pub record: R,
+}
+
 /// Compacts as much of `range` as fits the offset map. Setting `over` cancels the pass.
 ///
 /// # Errors
@@ -58,6 +65,7 @@ pub(crate) async fn clean(
     options: &CleanerOptions,
     map_bytes_max: u64,
     over: &Latch,
+    purging: Purging<impl AsyncFn(Offset) -> Result<(), IoFailure>>,
 ) -> Result<Cleaned, CleanError> {
     let io = log.io().clone();
     let keys = (range.end - range.first_dirty).unsigned_abs();
@@ -72,15 +80,17 @@ pub(crate) async fn clean(
         over,
         cleaned: Cleaned::default(),
         transactions,
+        purged_below: None,
     };
     pass.build_offset_map(range, &mut map).await?;
     // Cap the end at the range, because the offset deltas in records come from the client and may be too large.
     let end = Offset::after(map.latest()).min(range.end);
     let now_ms = io.wall_clock_ms();
     let retention_ms = i64::try_from(log.options().delete_retention_ms).unwrap_or(i64::MAX);
-    let rules = Rules { map: &map, now_ms, horizon_ms: now_ms.saturating_add(retention_ms) };
+    let expired_ms = if purging.is_allowed { now_ms } else { i64::MIN };
+    let rules = Rules { map: &map, now_ms: expired_ms, horizon_ms: now_ms.saturating_add(retention_ms) };
     for group in range.groups(log, end) {
-        pass.clean_group(&group, &rules).await?;
+        pass.clean_group(&group, &rules, &purging.record).await?;
     }
     if log.state().truncations() != range.truncations {
         return Err(CleanError::Interrupted);
@@ -97,6 +107,8 @@ struct Pass<'a> {
     over: &'a Latch,
     cleaned: Cleaned,
     transactions: CleanedTransactions,
+    /// The end of the last batch that has lost a tombstone or was a marker, unless that is recorded.
+    purged_below: Option<Offset>,
 }
 
 impl Pass<'_> {
@@ -169,7 +181,12 @@ impl Pass<'_> {
     }
 
     /// Rewrites a group of segments as one. A single segment from which nothing is removed stays as it is.
-    async fn clean_group(&mut self, group: &[SegmentInfo], rules: &Rules<'_>) -> Result<(), CleanError> {
+    async fn clean_group(
+        &mut self,
+        group: &[SegmentInfo],
+        rules: &Rules<'_>,
+        record_purge: &impl AsyncFn(Offset) -> Result<(), IoFailure>,
+    ) -> Result<(), CleanError> {
         let Some(first) = group.first() else { return Ok(()) };
         let before: u64 = group.iter().map(|segment| segment.bytes).sum();
         if !self.wait_for_disk_space(before).await? {
@@ -178,7 +195,14 @@ impl Pass<'_> {
         let Some(mut writer) = CleanedWriter::create(self.log, first.base_offset).await? else {
             return Err(CleanError::Interrupted);
         };
-        let outcome = match self.rewrite(group, rules, &mut writer).await {
+        let rewritten = async {
+            let changed = self.rewrite(group, rules, &mut writer).await?;
+            if let Some(offset) = self.purged_below.take() {
+                record_purge(offset).await?;
+            }
+            Ok(changed)
+        };
+        let outcome = match rewritten.await {
             Ok(changed) if changed || group.len() > 1 => self.put_in_place(group, writer, before).await,
             Ok(_) => {
                 discard_cleaned(self.log, first.base_offset).await;
@@ -267,7 +291,11 @@ impl Pass<'_> {
                     && view.last_offset() + 1 == self.log.end().get();
                 let left =
                     self.filter_batch(&reader, &batch, &view, rules, keeps_sequence || keeps_end).await?;
-                changed |= left.as_ref().is_none_or(|left| left.as_ptr() != batch.as_ptr());
+                let is_changed = left.as_ref().is_none_or(|left| left.as_ptr() != batch.as_ptr());
+                if is_changed && horizon(&view).is_some_and(|at_ms| at_ms <= rules.now_ms) {
+                    self.purged_below = Some(Offset::after(view.last_offset()));
+                }
+                changed |= is_changed;
                 if let Some(left) = left {
                     writer.push(&left).await?;
                 }

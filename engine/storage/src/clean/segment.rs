@@ -30,6 +30,8 @@ pub(super) struct SegmentReader {
     position: u64,
     /// End offset of the batches so far.
     end: Offset,
+    /// The same without the current batch, which a read from there finds.
+    previous_end: Offset,
     window: Bytes,
     window_start: u64,
 }
@@ -45,6 +47,7 @@ impl SegmentReader {
             segment,
             position: 0,
             end: segment.base_offset,
+            previous_end: segment.base_offset,
             window: Bytes::new(),
             window_start: 0,
         })
@@ -56,6 +59,7 @@ impl SegmentReader {
         if left == 0 {
             return Ok(None);
         }
+        self.previous_end = self.end;
         let header = self.at_position(left.min(HEADER_BYTES)).await?;
         let header = BatchHeader::decode(&header).map_err(|what| self.damage(what))?;
         let total = header.total_bytes;
@@ -136,7 +140,8 @@ impl SegmentReader {
     }
 
     pub fn damage(&self, what: String) -> CleanError {
-        CleanError::Uncleanable(Corruption::at(&self.path, self.position, what))
+        let offset = self.previous_end.get();
+        CleanError::Uncleanable(Corruption { offset, ..Corruption::at(&self.path, self.position, what) })
     }
 }
 

@@ -3,13 +3,17 @@
 use std::collections::HashSet;
 use std::rc::Rc;
 
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::id::PartitionId;
 use thalweg_engine_io::reactor::sync::Latch;
+use thalweg_engine_journal::journal::standing::Standing;
 use thalweg_engine_log::log::Log;
 
 use super::Storage;
-use crate::bounds::{CLEAN_BACKOFF_MIN, CLEAN_ROUND_SHARE, CLEAN_SEARCH_LOGS_PER_TURN};
-use crate::clean::{self, CleanError, CleanerOptions, Range};
+use crate::bounds::{
+    CLEAN_BACKOFF_MIN, CLEAN_ROUND_SHARE, CLEAN_SEARCH_LOGS_PER_TURN, TOMBSTONES_KEPT_FOR_FOLLOWER,
+};
+use crate::clean::{self, CleanError, CleanerOptions, Purging, Range};
 
 /// The cleaner's options, valid until they are changed or the shard shuts down.
 pub(super) struct CleanerRun {
@@ -33,6 +37,14 @@ impl Storage {
             return;
         }
         self.cleaner.replace(CleanerRun::new(options)).over.set();
+    }
+
+    /// Makes the passes that begin soon keep the log's tombstones and transaction markers, whatever `delete.retention.ms` says. A follower
+    /// that is copying the log would otherwise have to start again.
+    pub fn keep_tombstones(&self, id: PartitionId) {
+        self.tombstones_kept
+            .borrow_mut()
+            .insert(id, self.io.cached_now().after(TOMBSTONES_KEPT_FOR_FOLLOWER));
     }
 
     pub(super) async fn clean_periodically(self: Rc<Self>) {
@@ -94,7 +106,13 @@ impl Storage {
             return Err(CleanError::Interrupted);
         }
         let map_bytes_max = run.options.dedupe_buffer_bytes / u64::from(self.shards.max(1));
-        let outcome = clean::clean(log, range, &run.options, map_bytes_max, &run.over).await;
+        self.tombstones_kept.borrow_mut().retain(|_, until| *until > self.io.now());
+        let record = async |offset| match self.in_cluster {
+            true => self.lower_standing(log.id(), Standing::purged_below(offset)).await,
+            false => Ok(()),
+        };
+        let purging = Purging { is_allowed: !self.tombstones_kept.borrow().contains_key(&log.id()), record };
+        let outcome = clean::clean(log, range, &run.options, map_bytes_max, &run.over, purging).await;
         // A segment that is truncated while it is read looks corrupt.
         let outcome = if log.state().truncations() == range.truncations {
             outcome
@@ -114,6 +132,13 @@ impl Storage {
             Err(error) => {
                 tracing::error!(event = "compaction_failed", "Failed to compact {}: {error}", log.name())
             }
+        }
+        if let Err(CleanError::Uncleanable(corruption)) = &outcome
+            && self.in_cluster
+            && corruption.offset >= 0
+        {
+            // Replication reads there, and has the replica copied again.
+            self.note_standing(log.id(), Standing::damaged_at(Offset::new(corruption.offset)));
         }
         outcome.map(drop)
     }

@@ -14,6 +14,7 @@ use thalweg_engine_io::io::{DirEntry, OpenMode};
 use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_io::small_file::sync;
 use thalweg_engine_journal::disk::Claim;
+use thalweg_engine_journal::journal::standing::Standing;
 use thalweg_engine_log::log::Log;
 use thalweg_engine_log::volume::Volume;
 
@@ -87,6 +88,9 @@ impl Storage {
             let (volume, directory) = self.begun.borrow_mut().entry(id).or_insert(chosen).clone();
             let journal_prepared = volume.begin_use();
             self.forget_removed(&volume, name, id).await?;
+            // The other facts are about a log that is gone.
+            self.raise_standing(id, |it| Standing { is_incomplete: it.is_incomplete, ..Standing::COMPLETE })
+                .await;
             self.make_directory(&directory, id).await?;
             mark(&self.io, &directory, &name.topic, id.topic).await?;
             sync(&self.io, volume.dir()).await?;

@@ -2,6 +2,7 @@
 //!
 //! One shard owns a `Storage`; other shards reach it through cross-shard calls.
 
+mod aside;
 mod cached;
 mod checkpoint_file;
 mod checkpoints;
@@ -16,6 +17,7 @@ mod removal;
 mod shutdown;
 mod sidecars;
 mod spread;
+mod standings;
 mod table;
 
 use std::cell::{Cell, RefCell};
@@ -34,6 +36,7 @@ use thalweg_engine_io::error::{AppendError, IoFailure};
 use thalweg_engine_io::id::{PartitionId, ShardId};
 use thalweg_engine_io::reactor::Io;
 use thalweg_engine_io::reactor::sync::Semaphore;
+use thalweg_engine_journal::journal::standing::Standing;
 use thalweg_engine_journal::journal::{FirstFile, Seat};
 use thalweg_engine_log::log::{ColdReader, ColdTotals, Log, ProducerBudget, TailCache};
 use thalweg_engine_log::volume::{SharedSyncs, Volume, VolumeLimits, VolumeSeed, open_segments_max};
@@ -92,7 +95,11 @@ pub struct Storage {
     /// Log directories that get a new partition only if no other one works.
     cordoned: RefCell<Vec<PathBuf>>,
     removals: RefCell<removal::Removals>,
-    sidecars: RefCell<sidecars::Sidecars>,
+    held: RefCell<sidecars::HeldFiles>,
+    standings: standings::Standings,
+    asides: RefCell<HashMap<PartitionId, aside::Aside>>,
+    /// See [`keep_tombstones`](Self::keep_tombstones).
+    tombstones_kept: RefCell<HashMap<PartitionId, thalweg_engine_io::io::Monotonic>>,
     /// Allows one compaction at a time.
     cleaning: Semaphore,
     /// Allows one move between log directories at a time.
@@ -149,7 +156,10 @@ impl Storage {
             volumes,
             begun: RefCell::default(),
             removals: RefCell::default(),
-            sidecars: RefCell::default(),
+            held: RefCell::default(),
+            standings: standings::Standings::default(),
+            asides: RefCell::default(),
+            tombstones_kept: RefCell::default(),
             cleaning: Semaphore::new(1),
             relocating: Semaphore::new(1),
             interrupted: RefCell::new(seed.relocations),
@@ -168,6 +178,12 @@ impl Storage {
         for volume in &storage.volumes {
             if let Err(failure) = storage.find_sidecars(volume).await {
                 volume.fence(failure);
+            }
+        }
+        if !storage.in_cluster {
+            // No other broker has what the log lacks.
+            for id in storage.partitions_with(|standing| standing.is_incomplete) {
+                storage.raise_standing(id, |standing| Standing { is_incomplete: false, ..standing }).await;
             }
         }
         for log in seed.logs {

@@ -95,7 +95,7 @@ impl Storage {
         target.begin_use().await?;
         ensure_dir(&self.io, directory).await?;
         mark_with_id(&self.io, directory, id.topic).await?;
-        self.copy_trimmed(id, target.dir()).await?;
+        self.store_standing_also_in(id, Some(target.dir())).await?;
         sync(&self.io, target.dir()).await
     }
 

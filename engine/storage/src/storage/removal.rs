@@ -6,7 +6,7 @@
 //! A checkpoint therefore declares the log empty before its new directory is created.
 
 use std::collections::{HashMap, HashSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use thalweg_engine_format::checkpoint::PartitionCheckpoint;
@@ -84,16 +84,10 @@ impl Storage {
                 }
             };
             let begun = self.begun.borrow_mut().remove(&id);
-            let open = self.take_log(id);
             self.removals.borrow_mut().declared.remove(&id);
-            let log = open.or_else(|| self.removals.borrow().failed.get(&id).cloned());
+            let log = self.log(id).or_else(|| self.removals.borrow().failed.get(&id).cloned());
             let removed = match (log, begun) {
-                (Some(log), _) => {
-                    let removed = remove_log(&log).await;
-                    let failed = &mut self.removals.borrow_mut().failed;
-                    drop(if removed.is_ok() { failed.remove(&id) } else { failed.insert(id, log) });
-                    removed
-                }
+                (Some(log), _) => self.remove_open(&log).await,
                 (None, Some((_, directory))) if self.io.list_dir(&directory).await.is_ok() => {
                     purge(&self.io, &directory).await;
                     Ok(())
@@ -103,6 +97,19 @@ impl Storage {
             removed?;
             Ok(self.remove_sidecars(id).await?)
         })
+    }
+
+    /// The caller excludes checkpoints.
+    pub(super) async fn remove_open(&self, log: &Rc<Log>) -> Result<(), StorageError> {
+        self.take_log(log.id());
+        let removed = remove_log(log).await;
+        let failed = &mut self.removals.borrow_mut().failed;
+        drop(if removed.is_ok() {
+            failed.remove(&log.id())
+        } else {
+            failed.insert(log.id(), Rc::clone(log))
+        });
+        Ok(removed?)
     }
 
     fn take_log(&self, id: PartitionId) -> Option<Rc<Log>> {
@@ -128,22 +135,28 @@ impl Storage {
     pub fn mark_stray(&self, id: PartitionId) -> Boxed<'_, Result<Option<PathBuf>, StorageError>> {
         Box::pin(async move {
             let Some(log) = self.log(id) else { return Ok(None) };
-            let (volume, directory) = (log.volume(), log.directory());
+            let volume = log.volume();
             if let Some(failure) = volume.failure().or_else(|| log.state().unflushed_cause()) {
                 return Err(failure.into());
             }
             if log.corruption().is_none() {
                 flush_for_shutdown(&log).await?;
             }
-            let _departure = volume.checkpoints.exclude_for(id).await;
-            leave_tombstone(&log).await?;
             let stray = volume.directory_of(log.name(), DirectoryStage::Stray(volume.new_directory_id()));
-            self.io.rename(&directory, &stray).await.context("rename", &directory)?;
-            self.take_log(id);
-            close_permanently(&log).await;
-            sync(&self.io, volume.dir()).await.inspect_err(|failure| volume.fence(failure.clone()))?;
+            self.rename_away(&log, &stray).await?;
             Ok(Some(stray))
         })
+    }
+
+    /// Durably gives the log's directory a name that no broker opens, and closes the log.
+    pub(super) async fn rename_away(&self, log: &Rc<Log>, path: &Path) -> Result<(), StorageError> {
+        let (volume, directory) = (log.volume(), log.directory());
+        let _departure = volume.checkpoints.exclude_for(log.id()).await;
+        leave_tombstone(log).await?;
+        self.io.rename(&directory, path).await.context("rename", &directory)?;
+        self.take_log(log.id());
+        close_permanently(log).await;
+        Ok(sync(&self.io, volume.dir()).await.inspect_err(|failure| volume.fence(failure.clone()))?)
     }
 
     /// Partitions that are closed, and whose [removal](Self::remove) has failed.

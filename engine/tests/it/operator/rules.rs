@@ -156,12 +156,14 @@ fn a_cluster_member_remembers_an_older_copy_until_it_is_accepted() {
     produce(&mut machine, &[1, 2, 3], Stop::Clean);
     put_segment(&machine, &[1]);
     machine.options.in_cluster = true;
-    for (is_rewound, accepts) in [(true, false), (true, true), (false, false)] {
+    for (is_incomplete, accepts) in [(true, false), (true, true), (false, false)] {
         let server = machine.start().unwrap();
         let storage = Rc::clone(server.storage_of(id()));
-        assert_eq!(storage.is_rewound(id()), is_rewound);
+        assert_eq!(storage.standing(id()).is_incomplete, is_incomplete);
         if accepts {
-            server.run(id(), async move { storage.accept_rewound(id()).await }).unwrap();
+            server
+                .run(id(), async move { storage.raise_standing(id(), |_| Default::default()).await })
+                .unwrap();
         }
         machine.stop(server, Stop::PowerLoss);
     }
@@ -452,7 +454,7 @@ fn an_older_copy_of_a_replica_is_noticed_after_a_start_without_its_directory() {
     let server = Server::start(&machine.world, &machine.options);
     machine.stop(server, Stop::Clean);
     machine.world.rename("/away", DIRECTORY).unwrap();
-    assert!(machine.start().unwrap().storage_of(id()).is_rewound(id()));
+    assert!(machine.start().unwrap().storage_of(id()).standing(id()).is_incomplete);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Appends the validated batches of a Produce request on their owning shards, and waits for their commits and replicas.
 
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -7,6 +8,7 @@ use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use thalweg_engine_core::error::AppendError;
 use thalweg_engine_core::id::{PartitionId, ShardId};
+use thalweg_engine_core::io::Monotonic;
 use thalweg_engine_core::log::{
     AppendOptions, Appended, Log, Origin, PendingAppend, Upcoming, VerificationGuard,
 };
@@ -24,6 +26,8 @@ pub(super) struct Append {
     pub pass: Option<VerificationGuard>,
     /// The minimum ISR size, if the request has acks=all.
     pub in_sync_min: Option<usize>,
+    /// When the request times out.
+    pub deadline: Monotonic,
 }
 
 /// Appends the batches and stores each result. Returns the partitions that must also wait for other replicas.
@@ -78,14 +82,16 @@ async fn append_all(services: Rc<DataServices>, appends: Vec<Append>) -> Vec<Out
         services.storage.prefetching(appends, |append| (append.partition, Upcoming::Append(&append.batch)));
     let begun = join_in_batches(appends.map(|append| begin(&services, append)), usize::MAX).await;
     let mut outcomes = Vec::with_capacity(begun.len());
+    let mut has_given_up = false;
     for begun in begun {
-        outcomes.push(async { begun?.committed().await }.await);
+        outcomes.push(async { begun?.committed(&services, has_given_up).await }.await);
+        has_given_up |= matches!(outcomes.last(), Some(Err(AppendFailure::Abandoned(_))));
     }
     outcomes
 }
 
 async fn append_one(services: Rc<DataServices>, append: Append) -> Outcome {
-    begin(&services, append).await?.committed().await
+    begin(&services, append).await?.committed(&services, false).await
 }
 
 /// An append's offsets, and the leader epoch in which it began.
@@ -96,14 +102,35 @@ struct Begun {
     log: Rc<Log>,
     leader_epoch: i32,
     pending: PendingAppend,
+    deadline: Monotonic,
+}
+
+/// Why an append stops waiting for the disk, if it does. The batch may be stored all the same.
+fn give_up<T>(
+    services: &DataServices,
+    partition: PartitionId,
+    deadline: Monotonic,
+) -> Option<Result<T, AppendFailure>> {
+    let error = match services.replicas.is_leader(partition) {
+        true => (services.io.cached_now() >= deadline).then_some(ResponseError::RequestTimedOut)?,
+        false => ResponseError::NotLeaderOrFollower,
+    };
+    Some(Err(AppendFailure::Abandoned(error)))
 }
 
 impl Begun {
-    async fn committed(self) -> Outcome {
-        match self.pending.committed().await {
-            Ok(appended) => Ok((appended, self.leader_epoch)),
-            Err(error) => Err(AppendFailure::of_log(&self.log, error.into())),
-        }
+    /// `is_slow`: an earlier append of the request has given up on the same disk.
+    async fn committed(self, services: &DataServices, is_slow: bool) -> Outcome {
+        let Begun { log, leader_epoch, pending, deadline } = self;
+        let committed = pin!(async {
+            let appended =
+                pending.committed().await.map_err(|error| AppendFailure::of_log(&log, error.into()))?;
+            Ok((appended, leader_epoch))
+        });
+        services
+            .commit_waits
+            .wait(&services.io, is_slow, committed, || give_up(services, log.id(), deadline))
+            .await
     }
 }
 
@@ -114,25 +141,32 @@ async fn begin(services: &DataServices, append: Append) -> Result<Begun, AppendF
         checked.map_err(|(in_sync, minimum)| AppendFailure::TooFewInSync { minimum, in_sync })?;
     }
     let leader_epoch = log.leader_epoch();
-    let begun = log.begin_append(Origin::Producer(append.pass), append.batch, &append.options).await;
-    let pending = begun.map_err(|failure| {
-        if let AppendError::Corrupt(corruption) = &failure.error {
-            services.replicas.report_corruption(append.partition, log.end().get() - 1, corruption);
-        }
-        AppendFailure::of_log(&log, failure)
-    })?;
-    Ok(Begun { log, leader_epoch, pending })
+    let Append { partition, batch, options, pass, deadline, .. } = append;
+    let pending = {
+        let begun = pin!(async {
+            log.begin_append(Origin::Producer(pass), batch, &options).await.map_err(|failure| {
+                if let AppendError::Corrupt(corruption) = &failure.error {
+                    services.replicas.report_corruption(partition, log.end().get() - 1, corruption);
+                }
+                AppendFailure::of_log(&log, failure)
+            })
+        });
+        services
+            .commit_waits
+            .wait(&services.io, false, begun, || give_up(services, partition, deadline))
+            .await?
+    };
+    Ok(Begun { log, leader_epoch, pending, deadline })
 }
 
 /// Waits until all in-sync replicas have the appended batches.
 pub(super) async fn wait_for_replicas(
     services: &Rc<DataServices>,
     appended: Vec<(usize, ReplicationWait)>,
-    timeout_ms: i32,
+    timeout: Duration,
     results: &mut [PartitionResult],
 ) {
     let (places, awaited): (Vec<usize>, Vec<ReplicationWait>) = appended.into_iter().unzip();
-    let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
     let outcomes = services.replicas.wait_for_all(awaited, timeout).await;
     for (place, outcome) in places.into_iter().zip(outcomes) {
         if let Err(error) = outcome {

@@ -5,7 +5,7 @@
 //! have it. With acks=0 there is no response, and a failure closes the connection.
 //!
 //! Versions 0 to 2 carry message formats v0 and v1, which are up-converted; they also accept a v2 batch. `timeout_ms`
-//! limits the wait for other replicas. Before a transaction first writes to a partition, the coordinator verifies that
+//! limits the wait for the disk and for other replicas. Before a transaction first writes to a partition, the coordinator verifies that
 //! the partition belongs to it. From version 12 the coordinator adds the partition implicitly (KIP-890).
 //! From version 10, NOT_LEADER_OR_FOLLOWER names the partition's leader (KIP-951).
 
@@ -14,12 +14,14 @@ mod result;
 
 use std::cell::RefCell;
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
 use thalweg_coordinator::transaction::{self, Producer, VerificationError, Verified};
 use thalweg_engine_core::id::{PartitionId, ShardId};
+use thalweg_engine_core::io::Monotonic;
 use thalweg_engine_core::log::{LogOptions, is_legacy_format};
 use thalweg_metadata::{Dialect, MetadataImage, Topic};
 use thalweg_protocol::batch::{BatchView, ProduceLimits, validate_produced};
@@ -35,7 +37,7 @@ use super::{
     segment_list,
 };
 use crate::authorizer::{Access, Operation};
-use crate::bounds::{PARTITIONS_WITH_RECORD_ERRORS_MAX, PRODUCE_PARTITIONS_MAX};
+use crate::bounds::{COMMIT_WAIT_MIN, PARTITIONS_WITH_RECORD_ERRORS_MAX, PRODUCE_PARTITIONS_MAX};
 use crate::errors;
 
 pub(crate) static API: Api = Api {
@@ -96,7 +98,8 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
         statistics.count_produce(&produce, results.iter().map(PartitionResult::error), &unverified);
     }
     if !appended.is_empty() {
-        wait_for_replicas(&services, appended, produce.timeout_ms(), &mut results).await;
+        let left = request.received.after(timeout(&produce)).since(services.io.cached_now());
+        wait_for_replicas(&services, appended, left, &mut results).await;
     }
     let (mut with_records, mut has_moved) = (0, false);
     let accepted = results.iter().take_while(|result| result.error().is_none()).count();
@@ -129,6 +132,19 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
         Box::pin(respond_with_leaders(&services, &request, &produce, &results)).await
     } else {
         build_response(&request, &produce, &results, &[], Vec::new())
+    }
+}
+
+fn timeout(produce: &ProduceRequest) -> Duration {
+    Duration::from_millis(u64::try_from(produce.timeout_ms()).unwrap_or(0))
+}
+
+/// Until when the appends wait for the disk. Kafka applies the timeout only to the wait for replicas, so clients may send a very short one.
+/// With acks=0, a timeout could only close the connection.
+fn commit_deadline(request: &Request, produce: &ProduceRequest) -> Monotonic {
+    match produce.acks() {
+        0 => Monotonic(u64::MAX),
+        _ => request.received.after(timeout(produce).max(COMMIT_WAIT_MIN)),
     }
 }
 
@@ -351,7 +367,14 @@ fn check(
     if view.is_transactional() && produce.transactional_id().is_none() {
         return Err(ResponseError::TransactionalIdAuthorizationFailed.into());
     }
-    Ok(Append { partition: id, batch, options: topic.config.append, pass: None, in_sync_min })
+    Ok(Append {
+        partition: id,
+        batch,
+        options: topic.config.append,
+        pass: None,
+        in_sync_min,
+        deadline: commit_deadline(request, produce),
+    })
 }
 
 fn limits(options: &LogOptions, version: i16) -> ProduceLimits {

@@ -59,6 +59,8 @@ const TIMESTAMPS_REJECTED: &str = "One or more records have been rejected due to
 pub(super) enum AppendFailure {
     /// This broker does not lead the partition, or its log is not here: its directory has failed.
     NotLeader(ResponseError),
+    /// The disk has not taken the batch before the request's timeout, or the end of this broker's leadership.
+    Abandoned(ResponseError),
     TooFewInSync {
         minimum: usize,
         in_sync: usize,
@@ -89,7 +91,7 @@ impl AppendFailure {
 impl From<AppendFailure> for Refusal {
     fn from(failure: AppendFailure) -> Refusal {
         match failure {
-            AppendFailure::NotLeader(error) => error.into(),
+            AppendFailure::NotLeader(error) | AppendFailure::Abandoned(error) => error.into(),
             AppendFailure::TooFewInSync { minimum, in_sync } => Refusal {
                 code: ResponseError::NotEnoughReplicas,
                 message: Some(too_few(minimum, in_sync)),

@@ -168,7 +168,9 @@ fn probe(services: &Rc<DataServices>, probe: &Probe) -> Result<Bounds, ResponseE
     // A follower's fetch may have advanced the high watermark, so the offsets are read only now. Appends mean nothing to a
     // remote read.
     let is_open = if tier == Tier::Local { log.watch(&probe.watch, *isolation) } else { log.is_open() };
-    let (high_watermark, log_start) = (log.high_watermark().get(), log.log_start().get());
+    let log_start =
+        if follower.is_some() { services.replicas.start_for_follower(&log) } else { log.log_start() };
+    let (high_watermark, log_start) = (log.high_watermark().get(), log_start.get());
     let last_stable = log.last_stable_offset().get();
     let batch_bytes_max = log.options().message_bytes_max as usize;
     Ok(Bounds {

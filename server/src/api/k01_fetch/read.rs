@@ -231,7 +231,10 @@ pub(super) async fn read_records(
                 high_watermark: slice.high_watermark,
                 last_stable: slice.last_stable,
                 visible_end: slice.visible_end,
-                log_start: slice.log_start,
+                log_start: match read.follower {
+                    Some(_) => slice.log_start.min(services.replicas.start_for_follower(&log).get()),
+                    None => slice.log_start,
+                },
                 pending: None,
             })
         }

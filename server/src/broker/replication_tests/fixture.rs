@@ -98,7 +98,9 @@ pub(super) fn run_with(setup: Setup, test: impl AsyncFnOnce(Rc<Fixture>) + 'stat
     let record = [("/thalweg", ""), ("/thalweg/disks", ""), ("/thalweg/disks/1", "{}")];
     let is_restart = world.read_file("/data/thalweg.disk").is_some();
     let nodes = [if is_restart { &record[..] } else { &[] }, setup.zookeeper].concat();
-    rig::run_on(&world.clone(), setup.broker, &nodes, async move |rig| {
+    // The mocks answer no probes.
+    let settings = [&[("broker.probe.timeout.ms", "0")], setup.broker].concat();
+    rig::run_on(&world.clone(), &settings, &nodes, async move |rig| {
         rig.store(TOPIC, setup.topic);
         let (leader, controller) = (MockLeader::start(&rig.shard.io), MockController::start(&rig.shard.io));
         let fixture = Rc::new(Fixture { shard: Rc::clone(&rig.shard), rig, world, leader, controller });

@@ -51,7 +51,14 @@ impl Fixture {
 
     async fn commit(&self, index: i32, offset: i64) {
         let metadata = StrBytes::default();
-        let offset = CommittedOffset { offset, leader_epoch: -1, metadata, commit_ms: 0, expire_ms: None };
+        let offset = CommittedOffset {
+            offset,
+            leader_epoch: -1,
+            metadata,
+            commit_ms: 0,
+            expire_ms: None,
+            topic_id: uuid::Uuid::nil(),
+        };
         let nobody = Identity { generation: -1, ..Identity::default() };
         let offsets = vec![(StrBytes::from_static_str(TOPIC.0), index, offset)];
         group::commit(&self.shard.groups, StrBytes::from_static_str("g"), nobody, offsets, 9).await.unwrap();

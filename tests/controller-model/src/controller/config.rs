@@ -15,13 +15,14 @@ const SET: i8 = 0;
 const DELETE: i8 = 1;
 
 /// The topic settings that tests use, and the type of those that are no text.
-const TOPIC_KEYS: [(&str, Option<&str>); 17] = [
+const TOPIC_KEYS: [(&str, Option<&str>); 18] = [
     ("cleanup.policy", None),
     ("compression.type", None),
     ("delete.retention.ms", Some("LONG")),
     ("local.retention.bytes", Some("LONG")),
     ("local.retention.ms", Some("LONG")),
     ("max.message.bytes", Some("INT")),
+    ("min.cleanable.dirty.ratio", None),
     (MIN_ISR, Some("INT")),
     ("remote.copy.lag.bytes", Some("LONG")),
     ("remote.copy.lag.ms", Some("LONG")),

@@ -18,6 +18,9 @@ const IDLE_ATTEMPTS_MAX: usize = 5;
 /// two long polls a second. The second number is for ZooKeeper or etcd.
 const IDLE_REQUESTS_PER_SECOND_MAX: (u64, u64) = (6, 4);
 
+/// A broker probes each other one.
+const IDLE_PROBES_PER_SECOND_MAX: u64 = 5;
+
 /// Under KRaft there are two NoOps a second, and each takes one fetch for the record and one for the high
 /// watermark. Heartbeats come on top.
 const IDLE_METADATA_FETCHES_PER_SECOND_MAX: u64 = 4;
@@ -315,6 +318,7 @@ async fn idle_traffic(cluster: &Cluster) {
     let (per_leader, per_broker) = IDLE_REQUESTS_PER_SECOND_MAX;
     let per_broker =
         per_broker + cluster.plan.quorum.as_ref().map_or(0, |_| IDLE_METADATA_FETCHES_PER_SECOND_MAX);
+    let per_broker = per_broker + (brokers - 1) * IDLE_PROBES_PER_SECOND_MAX;
     let limit = IDLE_TIME_MS / 1_000 * brokers * (shards * (brokers - 1) * per_leader + per_broker);
     let tiered = cluster.brokers().flat_map(|id| cluster.logs(id)).filter(|log| log.tiering().is_some());
     let rounds =

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::audit::{check_visibility, common_range, read};
-use crate::client::{Client, Isolation, Reply};
+use crate::client::{Client, Isolation, Reply, table_of};
 use crate::history::{Partition, RecordId, key_of};
 use crate::workload::eventually;
 
@@ -53,9 +53,17 @@ pub(super) async fn records(
 /// Returns the log start offset, and each replica's records.
 async fn read_replicas(client: &mut Client, partition: &Partition) -> Reply<(i64, Vec<(i32, Visible)>)> {
     let ((_, range), mut copies) = (common_range(client, partition).await?, Vec::new());
+    let mut tables = BTreeMap::new();
     for broker in client.cluster.observer.replicas(partition) {
-        copies.push((broker, read(client, broker, partition, range, Isolation::Committed).await?.0));
+        let (visible, batches) = read(client, broker, partition, range, Isolation::Committed).await?;
+        copies.push((broker, visible));
+        tables.insert(broker, table_of(&batches));
     }
+    assert!(
+        BTreeSet::from_iter(tables.values()).len() == 1
+            || client.cluster.history.borrow_mut().of(partition).has_lost_records,
+        "{partition}: a deleted row is back on some replica: {tables:?}"
+    );
     Ok((range.0, copies))
 }
 

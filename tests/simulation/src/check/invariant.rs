@@ -52,12 +52,12 @@ fn replicas(cluster: &Cluster, partition: &Partition, state: &State) {
         let Some(log) = cluster.log(id, partition).filter(|log| log.corruption().is_none()) else { continue };
         let (start, end, committed) = (log.log_start().get(), log.committed().get(), promises.high_watermark);
         assert!(
-            start <= promises.deletable_below,
+            start <= promises.deletable_below || cluster.is_trimmed(id, &log),
             "{partition}: broker {id} has deleted records below {start} that are to be kept"
         );
         promises.has_lost_records |= cluster.plan.loses_records && id == state.leader && end < committed;
         let is_electable = state.isr.contains(&id) || state.elr.contains(&id) && !state.lost.contains(&id);
-        let is_older = cluster.has_uncompared_disk(id) || cluster.is_rewound(id, &log);
+        let is_older = cluster.has_uncompared_disk(id) || cluster.is_incomplete(id, &log);
         if is_electable && !state.is_outdated && !is_older {
             assert!(
                 end >= committed || cluster.plan.loses_records,
@@ -86,8 +86,11 @@ pub fn watch_range(
         move |log: &Rc<Log>| (log.log_start().get()..=log.high_watermark().get()).contains(&offset);
     let watched =
         cluster.log(broker, partition).filter(has_offset).as_ref().map(Rc::downgrade).unwrap_or_default();
-    let is_committed =
-        !cluster.plan.loses_records && offset <= cluster.history.borrow_mut().of(partition).high_watermark;
+    // A trimmed replica leads while no other can.
+    let is_whole = cluster.log(broker, partition).is_some_and(|log| !cluster.is_trimmed(broker, &log));
+    let is_committed = is_whole
+        && !cluster.plan.loses_records
+        && offset <= cluster.history.borrow_mut().of(partition).high_watermark;
     let has_led_throughout = watch_leader(cluster, broker, partition);
     let (cluster, partition) = (Rc::clone(cluster), partition.clone());
     move || {

@@ -25,7 +25,7 @@ use thalweg_engine_core::reactor::Socket;
 
 pub use admin::Resource;
 pub use group::{Identity, JOIN_EPOCH, LEAVE_EPOCH, Topic};
-pub use records::{Acks, Batch, Isolation, Producer, Read, Sequence};
+pub use records::{Acks, Batch, Isolation, Producer, Read, Sequence, table_of};
 pub use share::{AcknowledgeType, Acknowledgements, ShareSession, Shared};
 
 use crate::cluster::Cluster;

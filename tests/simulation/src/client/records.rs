@@ -1,6 +1,6 @@
 //! Produce, Fetch, ListOffsets and DeleteRecords.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
@@ -62,6 +62,14 @@ impl Batch {
 
     pub fn large(records: &[RecordId], now_ms: i64) -> Batch {
         Batch::with_values_of(LARGE_VALUE_BYTES, records, None, now_ms)
+    }
+
+    /// Sets a row of the [table](table_of), or deletes it with a tombstone. The history does not know these records.
+    pub fn of_row(row: u8, value: Option<u8>, now_ms: i64) -> Batch {
+        let value = value.map(|value| [value; VALUE_BYTES]);
+        let builder =
+            BatchBuilder::new().record(now_ms, Some(&[row]), value.as_ref().map(|value| &value[..]));
+        Batch { bytes: builder.build().into(), transactional_id: None, version: 9 }
     }
 
     fn with_values_of(
@@ -219,6 +227,22 @@ pub(super) fn all_of(batches: Bytes) -> Vec<(i64, RecordId)> {
     decode(PartitionData::default().with_records(Some(batches)), 0, Isolation::Uncommitted).records
 }
 
+/// The rows that remain after these batches. A row's key has one byte, unlike that of a numbered record.
+pub fn table_of(mut batches: &[u8]) -> BTreeMap<u8, u8> {
+    let mut table = BTreeMap::new();
+    while let Ok(batch) = BatchView::parse(batches) {
+        batches = &batches[batch.total_bytes()..];
+        for record in batch.records().expect("batches are not compressed").flatten() {
+            match (record.key, record.value) {
+                (Some(&[row]), Some(value)) => drop(table.insert(row, value[0])),
+                (Some(&[row]), None) => drop(table.remove(&row)),
+                _ => (),
+            }
+        }
+    }
+    table
+}
+
 /// Leaves out aborted records as Kafka's consumer does: from a listed transaction's first offset up to its abort marker.
 fn decode(data: PartitionData, offset: i64, isolation: Isolation) -> Read {
     let batches = data.records.unwrap_or_default();
@@ -240,6 +264,8 @@ fn decode(data: PartitionData, offset: i64, isolation: Isolation) -> Read {
                 if record.key.is_some_and(|key| key.ends_with(&[0, 0])) {
                     aborting.remove(&batch.producer_id());
                 }
+            } else if record.key.is_some_and(|key| key.len() == 1) {
+                continue;
             } else if at >= offset && !(batch.is_transactional() && aborting.contains(&batch.producer_id())) {
                 let id = record.value.and_then(<[u8]>::first_chunk).expect("a value begins with its number");
                 records.push((at, RecordId::from_be_bytes(*id)));

@@ -11,7 +11,7 @@ use crate::cluster::Cluster;
 use crate::history::Partition;
 
 /// A partition's state.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, PartialEq, Default)]
 pub struct State {
     pub leader: i32,
     pub leader_epoch: i32,

@@ -5,6 +5,7 @@ mod etcd;
 mod older_disk;
 mod stale_elr;
 mod store;
+mod trimmed;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -32,6 +33,9 @@ const REJOIN_TIME_MAX_MS: u64 = 120_000;
 /// Long enough for a session to expire, and for the controller to act on it.
 const FAILOVER_TIME_MS: u64 = 4_000;
 
+/// Two passes of the cleaner.
+const LONG_ABSENCE_MS: u64 = 7_000;
+
 /// The id that represents the controllers or etcd in the set of victims.
 const QUORUM: i32 = 0;
 
@@ -50,7 +54,17 @@ pub enum Fault {
     DiskOlderAfterCrashEverywhere,
     DiskFull,
     DiskReadOnly,
+    /// Some operations of the disk take long.
     DiskSlow,
+    /// All of them do, or none ends for a while.
+    DiskCrawls,
+    DiskHangs,
+    /// The oldest segment of a log is removed by hand.
+    DiskTrimmed,
+    /// A broker runs without its disk for a while.
+    DiskUnmounted,
+    /// A broker stays down for longer than tombstones are kept.
+    LongAbsence,
     SessionExpired,
     ControlPlaneUnreachable,
     /// A broker restarts while it cannot reach the control plane.
@@ -84,7 +98,7 @@ pub enum Fault {
 }
 
 impl Fault {
-    pub const ALL: [Fault; 21] = [
+    pub const ALL: [Fault; 25] = [
         Fault::Kill,
         Fault::PowerLoss,
         Fault::PowerLossEverywhere,
@@ -106,6 +120,10 @@ impl Fault {
         Fault::RequestsDuplicated,
         Fault::ControllerSlow,
         Fault::RestartMissed,
+        Fault::DiskCrawls,
+        Fault::DiskHangs,
+        Fault::DiskTrimmed,
+        Fault::LongAbsence,
     ];
 
     /// The additional faults of a cluster with KRaft controllers.
@@ -117,7 +135,8 @@ impl Fault {
     ];
 
     /// The additional faults of a cluster on etcd or ZooKeeper, which remember the brokers' disks.
-    pub const OF_OLDER_DISKS: [Fault; 2] = [Fault::DiskOlder, Fault::DiskOlderAfterCrashEverywhere];
+    pub const OF_OLDER_DISKS: [Fault; 3] =
+        [Fault::DiskOlder, Fault::DiskOlderAfterCrashEverywhere, Fault::DiskUnmounted];
 
     /// The additional faults of a cluster on etcd.
     pub const OF_ETCD: [Fault; 9] = [
@@ -133,7 +152,11 @@ impl Fault {
     ];
 
     pub fn affects_disk(self) -> bool {
-        matches!(self, Fault::DiskFull | Fault::DiskReadOnly | Fault::DiskDamaged)
+        use Fault::*;
+        matches!(
+            self,
+            DiskFull | DiskReadOnly | DiskDamaged | DiskSlow | DiskCrawls | DiskHangs | DiskTrimmed
+        )
     }
 
     pub fn delays_requests(self) -> bool {
@@ -142,6 +165,8 @@ impl Fault {
             self,
             Pause
                 | DiskSlow
+                | DiskCrawls
+                | DiskHangs
                 | OneWayPartition
                 | Isolated
                 | ConnectionsStalled
@@ -254,12 +279,14 @@ impl Schedule {
             Fault::DiskOlderAfterCrashEverywhere => return self.restore_snapshot_after_crash(victim).await,
             Fault::DiskFull => return self.fill_disk(victim).await,
             Fault::DiskReadOnly => return self.make_read_only(victim).await,
-            Fault::DiskSlow => {
-                let disk = cluster.disk(victim);
-                let slow = disk
-                    .inject(DiskFault::stall(Duration::from_millis(self.duration_ms() / 4)).probability(0.3));
-                self.wait().await;
-                return disk.remove_fault(slow);
+            Fault::DiskSlow => return self.slow_down_disk(victim, self.duration_ms() / 4, 0.3).await,
+            Fault::DiskCrawls => return self.slow_down_disk(victim, 500, 1.0).await,
+            Fault::DiskHangs => return self.slow_down_disk(victim, 6_000, 1.0).await,
+            Fault::DiskTrimmed => return self.trim_log(victim).await,
+            Fault::DiskUnmounted => self.run_without_disk(victim).await,
+            Fault::LongAbsence => {
+                cluster.kill(victim);
+                cluster.sleep_ms(LONG_ABSENCE_MS).await;
             }
             Fault::Pause => {
                 cluster.set_paused(victim, true);
@@ -318,6 +345,13 @@ impl Schedule {
             Fault::EtcdWatchesHang => return self.hang_watches().await,
         }
         self.wait().await;
+    }
+
+    async fn slow_down_disk(&self, victim: i32, stall_ms: u64, probability: f64) {
+        let disk = self.cluster.disk(victim);
+        let slow = disk.inject(DiskFault::stall(Duration::from_millis(stall_ms)).probability(probability));
+        self.wait().await;
+        disk.remove_fault(slow);
     }
 
     async fn block(&self, links: &[(Host, Host)]) {

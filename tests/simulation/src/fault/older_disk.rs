@@ -16,6 +16,22 @@ impl Schedule {
         }
     }
 
+    /// The victim starts on an empty mount point, and then gets its disk back. What it has stored meanwhile is lost.
+    pub(super) async fn run_without_disk(&self, victim: i32) {
+        let cluster = &self.cluster;
+        cluster.stop(victim).await;
+        if !self.may_destroy(victim) {
+            return;
+        }
+        let disk = cluster.snapshot_disk(victim);
+        cluster.replace_disk(victim);
+        cluster.start(victim);
+        self.wait().await;
+        if cluster.observer.states().values().all(|state| state.isr != [victim]) {
+            cluster.mount_disk(victim, disk);
+        }
+    }
+
     /// All brokers crash, and the victim is the first to return.
     pub(super) async fn restore_snapshot_after_crash(&self, victim: i32) {
         let cluster = &self.cluster;

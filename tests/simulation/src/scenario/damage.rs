@@ -8,6 +8,7 @@ use thalweg_engine_core::io::Driver;
 use thalweg_protocol::batch::BatchView;
 
 use super::Stage;
+use super::standing::has_former_log;
 use crate::check;
 use crate::client::{Client, Isolation, Route};
 use crate::cluster::Cluster;
@@ -18,9 +19,7 @@ use crate::workload::{admin, eventually};
 async fn second_segment(cluster: &Cluster, partition: &Partition) -> (PathBuf, [i64; 2]) {
     let directory = cluster.log(1, partition).expect("a replica").directory();
     cluster.stop(1).await;
-    let files = cluster.disk(1).driver().list_dir(&directory).expect("a directory");
-    let bases: Vec<i64> =
-        files.iter().filter_map(|file| file.name.strip_suffix(".log")?.parse().ok()).collect();
+    let bases = cluster.segment_bases(1, &directory);
     (directory.join(format!("{:020}.log", bases[1])), [bases[1], bases[2]])
 }
 
@@ -29,12 +28,9 @@ fn is_in_isr(cluster: &Cluster, partition: &Partition, broker: i32) -> bool {
 }
 
 /// Consumers skipped the segment's records although two replicas had them. And a restart made a damaged replica lead again.
-pub async fn a_leader_that_lacks_a_segment_hands_over_and_stays_offline_until_it_is_repaired(
-    mut stage: Stage,
-) {
+pub async fn a_leader_that_lacks_a_segment_hands_over_and_is_copied_again(mut stage: Stage) {
     let (partition, cluster) = (stage.partition(&[1, 2, 3]).await, Rc::clone(&stage.cluster));
     let (path, [base_offset, _]) = second_segment(&cluster, &partition).await;
-    let bytes = cluster.disk(1).read_file(&path).expect("a segment");
     cluster.disk(1).remove(&path).expect("a segment");
     cluster.start(1);
     check::settle(&cluster).await;
@@ -48,21 +44,13 @@ pub async fn a_leader_that_lacks_a_segment_hands_over_and_stays_offline_until_it
     })
     .await;
     stage.wait_for_leader(&partition, 2).await;
-
-    cluster.stop(1).await;
-    cluster.start(1);
-    assert!(
-        !cluster.within_ms(20_000, || is_in_isr(&cluster, &partition, 1)).await,
-        "the damage is forgotten"
-    );
-
-    cluster.stop(1).await;
-    cluster.disk(1).put_file(&path, &bytes).expect("room for the segment");
-    cluster.start(1);
-    assert!(
-        cluster.within_ms(30_000, || is_in_isr(&cluster, &partition, 1)).await,
-        "the repair is not noticed"
-    );
+    if cluster.plan.seed.is_multiple_of(2) {
+        cluster.kill(1);
+        cluster.start(1);
+    }
+    let is_copied = || cluster.disk(1).read_file(&path).is_some() && !has_former_log(&cluster, 1);
+    assert!(cluster.within_ms(30_000, is_copied).await, "broker 1 is not copied again");
+    assert!(is_in_isr(&cluster, &partition, 1), "the former log is deleted before the replica is in sync");
 }
 
 /// No follower could copy past the damage, so `acks=all` was refused for good.

@@ -1,11 +1,9 @@
 //! Disks that are replaced, damaged or full.
 
 use nix::errno::Errno;
-use thalweg_engine_core::io::Driver;
 use thalweg_engine_sim::{Fault, OpKind};
 
 use super::Stage;
-use crate::check;
 use crate::machine::Host;
 use crate::workload::{admin, create_topic, eventually};
 
@@ -99,16 +97,13 @@ pub async fn a_damaged_replica_does_not_lead(mut stage: Stage) {
     cluster.brokers().filter(|id| *id != 1).for_each(|id| cluster.cut_power(id));
     cluster.truncate_segment(1, &directory, true);
     cluster.sleep_ms(3_000).await;
-    for id in cluster.brokers() {
-        cluster.start(id);
-        cluster.sleep_ms(3_000).await;
-    }
-    assert!(
-        cluster.log(1, &partition).is_some_and(|log| log.corruption().is_some()),
-        "the damage is noticed"
-    );
+    let is_damaged = || cluster.log(1, &partition).map(|log| log.corruption().is_some());
+    cluster.start(1);
+    cluster.sleep_ms(3_000).await;
+    assert_eq!(is_damaged(), Some(true), "the damage is noticed");
+    cluster.brokers().for_each(|id| cluster.start(id));
     stage.write(&partition).await;
-    cluster.replace_disk(1);
+    assert!(cluster.within_ms(30_000, || is_damaged() == Some(false)).await, "broker 1 is not copied again");
 }
 
 pub async fn a_leader_with_a_full_disk_hands_over(mut stage: Stage) {
@@ -149,32 +144,19 @@ pub async fn the_successor_of_a_lost_log_deletes_what_others_have_deleted(mut st
 /// An operator removes the first segment of broker 3, which starts twice before it is asked. Broker 2 has the last copy.
 pub async fn the_successor_of_a_lost_log_keeps_what_was_removed_by_hand_elsewhere(mut stage: Stage) {
     let (partition, cluster) = (stage.partition(&[1, 2, 3]).await, std::rc::Rc::clone(&stage.cluster));
-    let directory = cluster.log(3, &partition).expect("a replica").directory().to_path_buf();
-    cluster.stop(3).await;
-    let files = cluster.disk(3).driver().list_dir(&directory).expect("a directory");
-    let bases: Vec<i64> =
-        files.iter().filter_map(|file| file.name.strip_suffix(".log")?.parse().ok()).collect();
-    for file in files.iter().filter(|file| file.name.starts_with(&format!("{:020}.", 0))) {
-        cluster.disk(3).remove(directory.join(&file.name)).expect("a listed file");
-    }
-    cluster.history.borrow_mut().of(&partition).deletable_below = bases[1];
-    cluster.start(3);
-    check::settle(&cluster).await;
+    let directory = cluster.log(3, &partition).expect("a replica").directory();
     cluster.stop(2).await;
-    cluster.kill(3);
+    cluster.stop(3).await;
     stage.wait_for_isr(&partition, &[1]).await;
     cluster.replace_disk(1);
+    cluster.remove_first_segment(3, &directory).expect("two segments");
+    cluster.start(3);
+    cluster.sleep_ms(3_000).await;
+    cluster.kill(3);
     cluster.brokers().for_each(|id| cluster.start(id));
     stage.wait_for_leader(&partition, 2).await;
-    let start_of = |id| cluster.log(id, &partition).expect("a replica").log_start().get();
-    assert_eq!([2, 3].map(start_of), [0, bases[1]], "the log start offsets of brokers 2 and 3");
-    // The final check expects identical replicas.
-    check::settle(&cluster).await;
-    eventually(&mut stage.client, "DeleteRecords", async |client| {
-        let leader = cluster.observer.state(&partition).expect("a partition").leader;
-        admin::delete_below(client, leader, &partition, bases[1]).await
-    })
-    .await;
+    let is_whole = |id| cluster.log(id, &partition).is_some_and(|log| log.log_start().get() == 0);
+    assert!(cluster.within_ms(30_000, || cluster.brokers().all(is_whole)).await, "a replica stays trimmed");
 }
 
 /// As in Kafka, DeleteRecords does not wait for `min.insync.replicas`. The records stay, and so do the deleted ones.

@@ -9,6 +9,7 @@ mod early;
 mod etcd;
 mod failover;
 mod group;
+mod health;
 mod kraft;
 mod late;
 mod leftover;
@@ -16,6 +17,7 @@ mod older_copy;
 mod outage;
 mod replication;
 mod segment;
+mod standing;
 mod tiered;
 mod transaction;
 mod whole_disk;
@@ -51,6 +53,9 @@ pub struct Scenario {
     script: fn(Stage) -> Pin<Box<dyn Future<Output = ()>>>,
 }
 
+/// For rules that have to hold before any broker is suspected. A failover on suspicion would cut their scenarios short.
+const WITHOUT_PROBES: [(&str, &str); 1] = [("broker.probe.timeout.ms", "0")];
+
 /// Each group names the control planes that its scenarios run on. Those of the module `tiered` have tiered storage.
 macro_rules! scenarios {
     ($($($plane:ident),+ { $($module:ident::$name:ident => $(None)? $(Some($canary:expr))?,)* })*) => {
@@ -63,6 +68,8 @@ macro_rules! scenarios {
                     is_tiered: stringify!($module) == "tiered",
                     settings: match stringify!($module) {
                         "failover" => &failover::SETTINGS,
+                        "early" | "group" | "transaction" => &WITHOUT_PROBES,
+                        "health" => &health::SETTINGS,
                         "ahead" => &ahead::SETTINGS,
                         _ => &[],
                     },
@@ -167,6 +174,12 @@ scenarios! {
         group::a_replaced_coordinator_ends_no_consumer_of_a_newer_group => None,
         group::a_replaced_coordinator_ends_no_share_consumer_of_a_newer_group => None,
         group::a_new_leader_delivers_what_its_predecessor_has_left => Some(Canary::InFlightRecordsSkipped),
+        standing::the_only_isr_member_waits_for_its_disk_if_one_copy_was_enough => Some(Canary::DisplacedLogGivenUp),
+        standing::an_older_copy_on_the_last_isr_member_does_not_lead_after_a_start_without_it => None,
+        health::a_killed_leader_is_replaced_within_a_second => None,
+        health::a_killed_controller_is_replaced_within_a_second => None,
+        health::a_frozen_controller_is_replaced_within_three_seconds => None,
+        health::a_leader_that_no_peer_reaches_is_replaced_and_knows_it => None,
     }
     Zookeeper {
         zookeeper::an_older_copy_is_repaired_from_the_logs => None,
@@ -231,9 +244,16 @@ scenarios! {
         early::a_leader_that_registers_before_it_is_fenced_gives_up_its_epoch => Some(Canary::RestartedLeaderKeepsEpoch),
     }
     Zookeeper, Etcd, Kraft {
+        standing::a_deleted_key_stays_deleted_after_a_long_absence => Some(Canary::PurgedTombstonesMissed),
+        standing::a_trimmed_last_isr_member_does_not_empty_the_others => Some(Canary::MissingSegmentsCountAsDeleted),
+        standing::replicas_that_are_all_trimmed_go_on_without_a_copy => None,
+        health::a_leader_whose_disk_hangs_hands_over => None,
+        health::a_follower_whose_disk_crawls_leaves_the_isr => None,
+        health::the_last_isr_member_keeps_a_partition_although_its_disk_hangs => None,
+        health::nothing_moves_while_all_disks_are_equally_slow => None,
         damage::a_coordinator_that_cannot_load_its_log_hands_over => None,
         damage::followers_do_not_skip_a_damaged_transaction_marker => None,
-        damage::a_leader_that_lacks_a_segment_hands_over_and_stays_offline_until_it_is_repaired => None,
+        damage::a_leader_that_lacks_a_segment_hands_over_and_is_copied_again => None,
         damage::followers_pass_the_damage_of_the_last_isr_member_once_no_replica_has_those_records => None,
         tiered::a_replica_that_restarts_from_the_store_serves_all_and_knows_duplicates => Some(canary::Canary::StoreLosesWrites),
         tiered::a_topic_that_is_deleted_during_an_outage_leaves_no_objects => None,
@@ -272,7 +292,14 @@ impl Scenario {
     /// If the scenario fails.
     pub fn run(&'static self, seed: u64) {
         let mut plan = Plan::calm(seed, self.control_plane);
-        plan.settings.extend(self.settings.iter().map(|(key, value)| (*key, (*value).to_owned())));
+        let is_for = |key: &str, plane| key.starts_with(&format!("{plane}.")) && plane != self.control_plane;
+        let is_foreign = |key: &str| is_for(key, ControlPlane::Etcd) || is_for(key, ControlPlane::Zookeeper);
+        plan.settings.extend(
+            self.settings
+                .iter()
+                .filter(|(key, _)| !is_foreign(key))
+                .map(|(key, value)| (*key, (*value).to_owned())),
+        );
         Cluster::run(if self.is_tiered { plan.tiered() } else { plan }, async |cluster| {
             let mut stage = Stage { client: Client::new(&cluster), cluster: Rc::clone(&cluster) };
             cluster.start(3);

@@ -43,6 +43,8 @@ pub async fn a_restarted_leader_serves_large_responses_with_sendfile(mut stage: 
     cluster.replace_disk(1);
     stage.wait_for_leader(&partition, 2).await;
     cluster.start(1);
-    check::settle(&cluster).await;
-    assert!(cluster.network.borrow().files_sent > 0, "no response is sent with sendfile");
+    assert!(
+        cluster.within_ms(30_000, || cluster.network.borrow().files_sent > 0).await,
+        "no response is sent with sendfile"
+    );
 }

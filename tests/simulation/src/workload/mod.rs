@@ -28,9 +28,15 @@ const EXPIRING: &str = "expiring";
 const COMPACTED: &str = "compacted";
 const LARGE: &str = "large";
 
-/// Small segments give the cleaner work. DeleteRecords needs the policy `delete` too.
-pub const COMPACTED_SETTINGS: [(&str, &str); 3] =
-    [("cleanup.policy", "compact,delete"), ("retention.ms", "-1"), ("segment.bytes", "1000")];
+/// Small segments give the cleaner work, and tombstones and markers are gone within a broker's absence. DeleteRecords needs the policy
+/// `delete` too.
+pub const COMPACTED_SETTINGS: [(&str, &str); 5] = [
+    ("cleanup.policy", "compact,delete"),
+    ("retention.ms", "-1"),
+    ("segment.bytes", "1000"),
+    ("delete.retention.ms", "500"),
+    ("min.cleanable.dirty.ratio", "0.1"),
+];
 pub const LARGE_SETTINGS: [(&str, &str); 2] = [("retention.ms", "-1"), ("segment.bytes", "400000")];
 
 /// The topics and shared state of the model clients.
@@ -117,6 +123,9 @@ impl Workload {
         if !self.cluster.plan.loses_records {
             clients.extend(["first", "second"].map(|id| io.spawn("producer", transaction::run(this(), id))));
         }
+        let compacted = self.partitions.iter().find(|partition| partition.topic == COMPACTED).cloned();
+        clients
+            .extend(compacted.map(|partition| io.spawn("producer", producer::run_table(this(), partition))));
         clients
             .extend(self.large.clone().map(|large| io.spawn("producer", producer::run_large(this(), large))));
         clients

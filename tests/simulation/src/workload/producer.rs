@@ -45,6 +45,25 @@ pub async fn run_large(workload: Rc<Workload>, partition: Partition) {
     }
 }
 
+/// Sets and deletes the rows of a table. There are enough for a deleted one to stay so for a while.
+pub async fn run_table(workload: Rc<Workload>, partition: Partition) {
+    let mut client = Client::new(&workload.cluster);
+    while workload.continues_after(300).await {
+        let (row, value) = workload
+            .cluster
+            .random(|prng| (prng.below(16) as u8, prng.chance(0.6).then(|| prng.bits() as u8)));
+        let _unknown = write_row(&mut client, &partition, row, value).await;
+    }
+}
+
+pub async fn write_row(client: &mut Client, partition: &Partition, row: u8, value: Option<u8>) -> Reply<()> {
+    let (broker, batch) = (
+        client.leader(partition).await?.broker,
+        Batch::of_row(row, value, client.cluster.io.wall_clock_ms()),
+    );
+    client.produce(broker, partition, Acks::All, &batch).await.map(drop)
+}
+
 /// Sends a batch of new records once.
 pub async fn write(client: &mut Client, partition: &Partition, acks: Acks) -> Reply<()> {
     write_as(client, partition, acks, |records, now_ms| Batch::new(records, None, now_ms)).await

@@ -417,7 +417,14 @@ fn a_loaded_group_is_stable_and_its_members_start_new_sessions() {
 }
 
 fn committed(commit_ms: i64) -> CommittedOffset {
-    CommittedOffset { offset: 1, leader_epoch: -1, metadata: StrBytes::new(), commit_ms, expire_ms: None }
+    CommittedOffset {
+        offset: 1,
+        leader_epoch: -1,
+        metadata: StrBytes::new(),
+        commit_ms,
+        expire_ms: None,
+        topic_id: uuid::Uuid::nil(),
+    }
 }
 
 #[test]

@@ -45,7 +45,7 @@ struct Opening<'a> {
 pub(super) async fn open(
     dir: &Directory,
     (mut partition, plan): (Partition, Plan),
-    is_tiered: bool,
+    (is_tiered, in_cluster): (bool, bool),
     logs: &mut Logs,
     losses: &mut Losses,
     stale: &mut StaleFiles,
@@ -69,10 +69,10 @@ pub(super) async fn open(
         opening.seed.corruption = Some(reason_of_refusal(&dir.io, &partition.path).await?);
     } else if opening.seed.corruption.is_none() {
         if opening.report_mismatch().await? {
-            losses.note_rewound(dir, &[partition.id]).await?;
+            losses.note_incomplete(dir, &[partition.id]).await?;
         }
         if remote_start.is_none() {
-            opening.report_trimmed().await?;
+            opening.report_trimmed(in_cluster).await?;
         }
     }
     let Opening { seed, notes, .. } = opening;

@@ -73,7 +73,7 @@ impl Opening<'_> {
             (Trust::Unclean, None, _)
                 if !is_foreign
                     && self.dir.past.may_have_holes()
-                    && !self.dir.past.was_rewound(self.partition.id) =>
+                    && !self.dir.past.was_incomplete(self.partition.id) =>
             {
                 self.notes.is_unexplained = true
             }

@@ -190,7 +190,7 @@ fn a_half_rebuilt_log_does_not_lead_after_a_crash_during_its_handover() {
     run_with(setup(world.map(|world| world.power_loss()), DIRECTORY), async |broker| {
         broker.pause(20).await;
         assert_eq!((broker.state().leader, broker.log().end().get()), (2, 2));
-        assert!(!broker.shard.storage.is_rewound(broker.log().id()));
+        assert_eq!(broker.shard.storage.standing(broker.log().id()).is_incomplete, broker.is_marked_lost());
     });
 }
 

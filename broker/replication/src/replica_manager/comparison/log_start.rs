@@ -4,8 +4,8 @@
 //! So before it leads, it deletes what any of them has deleted. A higher log start offset alone is no proof of that, since
 //! segments may have been removed by hand.
 //!
-//! Kafka has no requests for this. The question is a ListOffsets for [`DELETED_END`]. The order is a DeleteRecords to a
-//! follower, whose offset is in a tagged field, so a broker that does not know the field deletes nothing.
+//! Kafka has no request for this. The order is a DeleteRecords to a follower, whose offset is in a tagged field, so a broker that does
+//! not know the field deletes nothing.
 
 use std::io;
 
@@ -15,36 +15,20 @@ use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, D
 use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use thalweg_engine_core::id::{PartitionId, TopicPartition};
-use thalweg_engine_core::log::Log;
 use thalweg_engine_core::unit::Offset;
 use thalweg_metadata::REMOTE_LOG_METADATA_TOPIC;
 
 use crate::bounds::DISK_CHECK_INTERVAL;
-use crate::canary::Canary;
 use crate::replica_manager::ReplicaManager;
+use crate::report::{LogStart, PEER_TAG};
 
 /// The first flexible version.
 const DELETE_RECORDS: (i16, i16) = (21, 2);
 
-/// The tag of the partition's field that holds a [`LogStart`]. Kafka numbers its own tags from 0.
-const LOG_START_TAG: i32 = 10_000;
-
-/// The ListOffsets timestamp that selects [`ReplicaManager::deleted_end`], in a request of the debugging replica. The
-/// response repeats it, because Kafka 3 takes it for a time and returns the first record's.
-pub const DELETED_END: i64 = -10_000;
-
-/// Where a replica's log starts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LogStart {
-    pub offset: i64,
-    /// The epoch at that offset, or -1 if it is unknown. No deleted record has a later one.
-    pub leader_epoch: i32,
-}
-
 impl LogStart {
     /// The log start that another broker passes on in a DeleteRecords. None in a client's request.
     pub fn of_request(partition: &DeleteRecordsPartition) -> Option<LogStart> {
-        let (offset, rest) = partition.unknown_tagged_fields.get(&LOG_START_TAG)?.split_first_chunk()?;
+        let (offset, rest) = partition.unknown_tagged_fields.get(&PEER_TAG)?.split_first_chunk()?;
         let leader_epoch = i32::from_be_bytes(*rest.first_chunk()?);
         Some(LogStart { offset: i64::from_be_bytes(*offset), leader_epoch })
     }
@@ -54,7 +38,7 @@ impl LogStart {
         let partition = DeleteRecordsPartition::default()
             .with_partition_index(name.partition)
             .with_offset(0)
-            .with_unknown_tagged_field(LOG_START_TAG, Bytes::from(field));
+            .with_unknown_tagged_field(PEER_TAG, Bytes::from(field));
         let topic = TopicName(StrBytes::from_string(name.topic.clone()));
         let topic = DeleteRecordsTopic::default().with_name(topic).with_partitions(vec![partition]);
         DeleteRecordsRequest::default().with_topics(vec![topic])
@@ -62,18 +46,6 @@ impl LogStart {
 }
 
 impl ReplicaManager {
-    /// The offset below which the records of `log` are known to be deleted: its start, or 0 if segments are missing there.
-    pub fn deleted_end(&self, log: &Log) -> LogStart {
-        let start = log.log_start();
-        if self.storage.is_trimmed(log.id(), start.get())
-            && !Canary::MissingSegmentsCountAsDeleted.is_active()
-        {
-            return LogStart { offset: 0, leader_epoch: -1 };
-        }
-        let leader_epoch = if start < log.end() { log.epoch_of(start) } else { log.last_epoch() };
-        LogStart { offset: start.get(), leader_epoch }
-    }
-
     /// Durably deletes the records that another replica, whose log starts at `start`, has deleted. Records of later epochs stay:
     /// after an unclean election they may have the same offsets. Returns the log start offset.
     ///
@@ -140,7 +112,7 @@ pub(super) async fn pass_on(
     else {
         return true;
     };
-    if !takes_deletions(replicas, id) || Canary::SuccessorKeepsDeletedRecords.is_active() {
+    if !takes_deletions(replicas, id) {
         return true;
     }
     let outcome = match successor == replicas.broker_id() {
@@ -168,7 +140,7 @@ async fn send(
     broker: i32,
     request: &DeleteRecordsRequest,
 ) -> io::Result<Option<ResponseError>> {
-    let mut peer = super::connect(replicas, broker).await?;
+    let mut peer = super::peers::connect(replicas, broker).await?;
     let response: DeleteRecordsResponse =
         peer.client_request(DELETE_RECORDS.0, DELETE_RECORDS.1, request).await?;
     let result = response.topics.iter().flat_map(|topic| &topic.partitions).next();

@@ -1,0 +1,37 @@
+//! Acts on the brokers' probes of each other before any session has expired. Runs on the controller shard.
+//!
+//! An active controller moves leadership away from the demoted brokers. If the controller itself is unreachable, the others end its term.
+//! Both are ordinary elections, so a wrong suspicion loses nothing.
+
+use std::rc::Rc;
+
+use thalweg_replication::{Illness, ReplicaManager};
+use thalweg_runtime::first_of;
+
+use super::member::ClusterMember;
+use crate::bounds::DEPOSITION_INTERVAL;
+use crate::cluster::Cluster;
+
+pub(super) async fn run(member: Rc<ClusterMember>, cluster: Rc<Cluster>, replicas: Rc<ReplicaManager>) {
+    loop {
+        let changed = first_of(replicas.verdict_changed(), cluster.contact_changed());
+        let verdict = replicas.verdict();
+        // Beside only one other broker, nobody else could become the controller.
+        cluster.set_health(
+            verdict.demoted.keys().copied().collect(),
+            verdict.is_isolated && verdict.cut.len() > 1,
+        );
+        let is_unreachable = |id: &i32| verdict.demoted.get(id) == Some(&Illness::Unreachable);
+        let may_stand = member.config.cluster.is_controller_eligible && cluster.broker_epoch().is_some();
+        match cluster.controller().filter(|id| is_unreachable(id) && may_stand) {
+            Some(controller) => {
+                let began = member.io.now();
+                let _elapsed = member.io.timeout(DEPOSITION_INTERVAL, cluster.depose(controller)).await;
+                // The new controller needs each verdict at once.
+                first_of(member.io.sleep_until(began.after(DEPOSITION_INTERVAL)), replicas.verdict_changed())
+                    .await;
+            }
+            None => changed.await,
+        }
+    }
+}

@@ -1,0 +1,150 @@
+use super::Illness::{Probation, SlowDisk, Unreachable};
+use super::*;
+
+/// Brokers that probe each other in every tick. Broker 1 is the controller.
+struct Cluster {
+    brokers: BTreeMap<i32, Suspicion>,
+    now: Monotonic,
+    /// The pairs whose probes get no response, from the first to the second.
+    blocked: Vec<(i32, i32)>,
+    commit_ms: BTreeMap<i32, u64>,
+    verdicts: BTreeMap<i32, Verdict>,
+}
+
+impl Cluster {
+    fn of(count: i32) -> Cluster {
+        let broker = |id| {
+            let mut broker = Suspicion::new(Duration::from_millis(1500));
+            broker.set_brokers(id, (1..=count).collect());
+            (id, broker)
+        };
+        let (now, blocked, commit_ms, verdicts) = Default::default();
+        let mut cluster =
+            Cluster { brokers: (1..=count).map(broker).collect(), now, blocked, commit_ms, verdicts };
+        cluster.run(2);
+        cluster
+    }
+
+    fn cut(&mut self, one: i32, others: &[i32]) {
+        self.blocked.extend(others.iter().flat_map(|other| [(one, *other), (*other, one)]));
+    }
+
+    fn run(&mut self, ticks: u32) {
+        for _ in 0..ticks {
+            self.now = self.now.after(HEALTH_TICK);
+            let reports = Vec::from_iter(self.brokers.values().map(Suspicion::report));
+            for (id, broker) in &mut self.brokers {
+                for report in reports.iter().filter(|report| !self.blocked.contains(&(*id, report.broker))) {
+                    broker.note_response(report.broker, Some(report.clone()));
+                }
+                let commit_ms = self.commit_ms.get(id).copied().unwrap_or(0);
+                broker.tick(commit_ms >= 250, Duration::from_millis(commit_ms));
+                self.verdicts.insert(*id, broker.verdict(Some(1), self.now));
+            }
+        }
+    }
+
+    fn demoted(&self, by: i32) -> Vec<(i32, Illness)> {
+        self.verdicts[&by].demoted.clone().into_iter().collect()
+    }
+
+    fn isolated(&self) -> Vec<i32> {
+        self.verdicts.iter().filter(|(_, verdict)| verdict.is_isolated).map(|(id, _)| *id).collect()
+    }
+}
+
+#[test]
+fn a_broker_that_no_peer_reaches_is_demoted_and_knows_it() {
+    let mut cluster = Cluster::of(3);
+    cluster.cut(3, &[1, 2]);
+    cluster.run(13);
+    assert_eq!((cluster.demoted(1), cluster.isolated()), (vec![], vec![]));
+    cluster.run(2);
+    assert_eq!(
+        [1, 2, 3].map(|id| cluster.demoted(id)),
+        [vec![(3, Unreachable)], vec![(3, Unreachable)], vec![]]
+    );
+    assert_eq!(cluster.isolated(), [3]);
+}
+
+#[test]
+fn a_broker_that_only_reaches_out_learns_from_the_reports_that_it_is_isolated() {
+    let mut cluster = Cluster::of(3);
+    cluster.blocked = vec![(1, 3), (2, 3)];
+    cluster.run(21);
+    assert_eq!((cluster.demoted(1), cluster.isolated()), (vec![(3, Unreachable)], vec![3]));
+}
+
+#[test]
+fn one_broken_link_moves_no_leader_and_its_ends_stop_waiting_for_each_other() {
+    let mut cluster = Cluster::of(3);
+    cluster.cut(2, &[3]);
+    cluster.run(40);
+    assert!((1..=3).all(|id| cluster.demoted(id).is_empty()) && cluster.isolated().is_empty());
+    assert_eq!(
+        [1, 2, 3].map(|id| Vec::from_iter(cluster.verdicts[&id].avoided.clone())),
+        [vec![], vec![3], vec![2]]
+    );
+}
+
+#[test]
+fn of_two_halves_the_one_with_the_controller_goes_on() {
+    let mut cluster = Cluster::of(2);
+    cluster.cut(2, &[1]);
+    cluster.run(40);
+    assert_eq!(
+        (cluster.demoted(1), cluster.demoted(2), cluster.isolated()),
+        (vec![(2, Unreachable)], vec![], vec![2])
+    );
+}
+
+#[test]
+fn a_killed_broker_is_demoted_at_once_and_has_no_probation() {
+    let mut cluster = Cluster::of(3);
+    cluster.cut(3, &[1, 2]);
+    for id in [1, 1, 2, 2] {
+        cluster.brokers.get_mut(&id).unwrap().note_refusal(3);
+    }
+    cluster.run(1);
+    assert_eq!(cluster.demoted(1), [(3, Unreachable)]);
+    cluster.blocked.clear();
+    cluster.run(2);
+    assert_eq!(cluster.demoted(1), []);
+}
+
+#[test]
+fn a_slow_disk_counts_only_beside_quicker_ones() {
+    let mut cluster = Cluster::of(3);
+    cluster.commit_ms = [(1, 200), (2, 200), (3, 200)].into();
+    cluster.run(5);
+    cluster.commit_ms = [(1, 400), (2, 200), (3, 700)].into();
+    cluster.run(100);
+    assert!((1..=3).all(|id| cluster.demoted(id).is_empty()), "the cluster is overloaded");
+    cluster.commit_ms = [(3, 700)].into();
+    cluster.run(100);
+    assert!((1..=3).all(|id| cluster.demoted(id) == [(3, SlowDisk)]));
+}
+
+#[test]
+fn the_probation_doubles_so_an_hour_of_flapping_causes_few_changes() {
+    let (mut cluster, mut demotions) = (Cluster::of(3), 0);
+    for _ in 0..360 {
+        demotions += usize::from(cluster.demoted(1).is_empty());
+        cluster.cut(3, &[1, 2]);
+        cluster.run(20);
+        cluster.blocked.clear();
+        cluster.run(80);
+    }
+    assert_eq!((demotions, cluster.demoted(1)), (4, vec![(3, Probation)]));
+    cluster.run(3000);
+    assert_eq!(cluster.demoted(1), []);
+}
+
+#[test]
+fn a_broker_that_sends_no_report_is_left_to_its_session() {
+    let mut broker = Suspicion::new(Duration::from_millis(1500));
+    broker.set_brokers(1, [1, 2].into());
+    broker.note_response(2, None);
+    (0..100).for_each(|_| broker.tick(false, Duration::ZERO));
+    assert_eq!(broker.verdict(Some(2), Monotonic::default()), Verdict::default());
+}

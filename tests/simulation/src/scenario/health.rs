@@ -1,0 +1,146 @@
+//! Brokers that are ill while their sessions last.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use kafka_protocol::error::ResponseError;
+use thalweg_engine_sim::Fault;
+
+use super::Stage;
+use crate::client::{Acks, Batch, Client};
+use crate::history::Partition;
+use crate::workload::producer;
+
+/// The defaults, so that no session expires and no follower lags for too long within the limits here.
+pub const SETTINGS: [(&str, &str); 3] = [
+    ("etcd.session.timeout.ms", "6000"),
+    ("zookeeper.session.timeout.ms", "6000"),
+    ("replica.lag.time.max.ms", "30000"),
+];
+
+impl Stage {
+    /// Starts a write every 100 ms, each on a connection of its own, until one is acknowledged. That must be within `limit_ms`.
+    async fn takes_writes_within(&self, partition: &Partition, limit_ms: u64) {
+        let mut writes = Vec::new();
+        for _ in 0..limit_ms / 100 {
+            let (mut client, partition) = (Client::new(&self.cluster), partition.clone());
+            let write = async move {
+                if producer::write(&mut client, &partition, Acks::All).await.is_err() {
+                    std::future::pending().await
+                }
+            };
+            writes.push(self.cluster.io.spawn("write", write));
+            self.cluster.sleep_ms(100).await;
+            if writes.iter().any(|write| write.is_finished()) {
+                return;
+            }
+        }
+        panic!(
+            "{partition} takes no write within {limit_ms} ms: {:?}",
+            self.cluster.observer.state(partition)
+        );
+    }
+
+    fn start_write(&self, partition: &Partition) {
+        let (mut client, partition) = (Client::new(&self.cluster), partition.clone());
+        self.cluster
+            .io
+            .spawn("write", async move { producer::write(&mut client, &partition, Acks::All).await })
+            .detach();
+    }
+
+    /// The outcome of a write that only the broker's own disk has to take.
+    async fn write_at(&mut self, broker: i32, partition: &Partition) -> Result<i64, ResponseError> {
+        self.client
+            .produce(
+                broker,
+                partition,
+                Acks::Leader,
+                &Batch::of_row(0, None, self.cluster.io.wall_clock_ms()),
+            )
+            .await
+    }
+
+    /// A KRaft controller hears of a slow disk only when the broker next reports its replicas.
+    fn slow_disk_limit_ms(&self) -> u64 {
+        if self.cluster.plan.quorum.is_some() { 4_000 } else { 2_500 }
+    }
+}
+
+fn stall_ms(ms: u64) -> Fault {
+    Fault::stall(Duration::from_millis(ms))
+}
+
+pub async fn a_killed_leader_is_replaced_within_a_second(mut stage: Stage) {
+    let partition = stage.partition(&[1, 2, 3]).await;
+    stage.cluster.kill(1);
+    stage.takes_writes_within(&partition, 1_000).await;
+}
+
+/// On the slow network, the new controller's reads alone take most of a second.
+pub async fn a_killed_controller_is_replaced_within_a_second(mut stage: Stage) {
+    let partition = stage.partition(&[3, 1, 2]).await;
+    stage.cluster.kill(3);
+    stage
+        .takes_writes_within(&partition, 1_000 + 100 * stage.cluster.plan.latency_max.as_millis() as u64)
+        .await;
+}
+
+pub async fn a_frozen_controller_is_replaced_within_three_seconds(mut stage: Stage) {
+    let partition = stage.partition(&[3, 1, 2]).await;
+    stage.cluster.set_paused(3, true);
+    stage.takes_writes_within(&partition, 3_000).await;
+    stage.cluster.set_paused(3, false);
+}
+
+/// It keeps its session, so nothing else would ever replace it.
+pub async fn a_leader_that_no_peer_reaches_is_replaced_and_knows_it(mut stage: Stage) {
+    let partition = stage.partition(&[1, 2, 3]).await;
+    [2, 3].into_iter().for_each(|other| stage.block(other, 1));
+    stage.takes_writes_within(&partition, 3_000).await;
+    assert_eq!(stage.write_at(1, &partition).await, Err(ResponseError::NotLeaderOrFollower));
+    [2, 3].into_iter().for_each(|other| stage.unblock(other, 1));
+}
+
+pub async fn a_leader_whose_disk_hangs_hands_over(mut stage: Stage) {
+    let partition = stage.partition(&[1, 2, 3]).await;
+    let hang = stage.cluster.disk(1).inject(stall_ms(20_000));
+    stage.takes_writes_within(&partition, stage.slow_disk_limit_ms()).await;
+    stage.cluster.disk(1).remove_fault(hang);
+}
+
+pub async fn a_follower_whose_disk_crawls_leaves_the_isr(mut stage: Stage) {
+    let (partition, cluster) = (stage.partition(&[1, 2, 3]).await, Rc::clone(&stage.cluster));
+    let (crawl, began) = (cluster.disk(2).inject(stall_ms(500)), cluster.now());
+    while cluster.observer.state(&partition).is_some_and(|state| state.isr.contains(&2)) {
+        assert!(cluster.now().since(began) < Duration::from_secs(3), "broker 2 stays in the ISR");
+        stage.start_write(&partition);
+        cluster.sleep_ms(20).await;
+    }
+    stage.takes_writes_within(&partition, 400).await;
+    cluster.disk(2).remove_fault(crawl);
+}
+
+/// The request ends when its timeout says.
+pub async fn the_last_isr_member_keeps_a_partition_although_its_disk_hangs(mut stage: Stage) {
+    let (partition, cluster) = (stage.partition(&[1]).await, Rc::clone(&stage.cluster));
+    let (hang, before) = (cluster.disk(1).inject(stall_ms(20_000)), cluster.observer.state(&partition));
+    for _ in 0..3 {
+        assert_eq!(stage.write_at(1, &partition).await, Err(ResponseError::RequestTimedOut));
+    }
+    assert_eq!(cluster.observer.state(&partition), before);
+    cluster.disk(1).remove_fault(hang);
+}
+
+pub async fn nothing_moves_while_all_disks_are_equally_slow(mut stage: Stage) {
+    let (partition, cluster) = (stage.partition(&[1, 2, 3]).await, Rc::clone(&stage.cluster));
+    let before = cluster.observer.state(&partition);
+    let crawls = Vec::from_iter(cluster.brokers().map(|id| (id, cluster.disk(id).inject(stall_ms(400)))));
+    for _ in 0..300 {
+        stage.start_write(&partition);
+        cluster.sleep_ms(200).await;
+        assert_eq!(cluster.observer.state(&partition), before);
+    }
+    crawls.into_iter().for_each(|(id, crawl)| cluster.disk(id).remove_fault(crawl));
+    cluster.sleep_ms(5_000).await;
+}
