@@ -99,6 +99,27 @@ def mounted(name: str, gigabytes: int, limits_writes: bool = True) -> Iterator[P
         yield directory
 
 
+@contextlib.contextmanager
+def frozen(directory: Path) -> Iterator[None]:
+    """Every write to a disk from `mounted` hangs, for the time of the block."""
+    _run("fsfreeze", "--freeze", str(directory))
+    try:
+        yield
+    finally:
+        _run("fsfreeze", "--unfreeze", str(directory))
+
+
+@contextlib.contextmanager
+def slowed(directory: Path, writes_per_s: int) -> Iterator[None]:
+    """Throttles a disk from `mounted`, for the time of the block."""
+    device = _run("findmnt", "--noheadings", "--output", "SOURCE", "--mountpoint", str(directory))
+    _throttle(device, {"write_iops": writes_per_s})
+    try:
+        yield
+    finally:
+        _throttle(device, {"write_iops": 0})
+
+
 def written_bytes(directory: Path) -> int:
     """Bytes that the device below a directory has been given so far; 0 where there is none, as for memory."""
     number = directory.stat().st_dev

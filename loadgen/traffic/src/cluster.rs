@@ -25,6 +25,8 @@ const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(30);
 const CLUSTER_ID_TIMEOUT: Duration = Duration::from_secs(1);
 /// The size limit of a response on a control connection. A larger one means that the peer is broken.
 const REPLY_BYTES_MAX: u64 = 64 << 20;
+/// After this timeout, the search for a leader goes on with the next broker.
+const PROMPT_METADATA_TIMEOUT: Duration = Duration::from_millis(300);
 
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterError {
@@ -368,15 +370,18 @@ impl<'a> Cluster<'a> {
     }
 
     /// The current leader of each of `placed`, if it has one. Calls rotate over the brokers, so that a broker
-    /// with stale metadata delays a client only once.
+    /// with stale metadata delays a client only once, and a frozen one only briefly.
     pub fn leaders(
         &mut self,
         topics: &[String],
         placed: &[Placed],
     ) -> Result<Vec<Option<SocketAddr>>, ClusterError> {
-        self.rotation += 1;
-        let next = self.brokers.get(self.rotation % self.brokers.len().max(1)).copied();
-        let meta = match next.and_then(|address| self.metadata_from(address, topics).ok()) {
+        let prompt = (0..self.brokers.len()).find_map(|_| {
+            self.rotation += 1;
+            let next = self.brokers[self.rotation % self.brokers.len()];
+            self.within(PROMPT_METADATA_TIMEOUT, |cluster| cluster.metadata_from(next, topics)).ok()
+        });
+        let meta = match prompt {
             Some(meta) => meta,
             None => self.metadata(topics)?,
         };

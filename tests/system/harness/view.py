@@ -2,7 +2,7 @@
 
 import struct
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from system.harness import wire
 from system.harness.broker import HarnessError
@@ -22,6 +22,7 @@ class Partition:
     in_sync: frozenset[int]
     # The replicas in the order in which they are preferred as leaders.
     order: tuple[int, ...]
+    leader_epoch: int = field(compare=False)
 
     def __str__(self) -> str:
         return f"{self.number}: leader {self.leader}, in sync {sorted(self.in_sync)} of {sorted(self.replicas)}"
@@ -40,17 +41,17 @@ class View:
 
 
 def read_partition(reader: wire.Reader) -> Partition:
-    _error, number, leader = reader.i16(), reader.i32(), reader.i32()
-    replicas, in_sync = reader.array(wire.Reader.i32), reader.array(wire.Reader.i32)
-    return Partition(number, leader, frozenset(replicas), frozenset(in_sync), tuple(replicas))
+    _error, number, leader, leader_epoch = reader.i16(), reader.i32(), reader.i32(), reader.i32()
+    replicas, in_sync, _offline = (reader.array(wire.Reader.i32) for _ in range(3))
+    return Partition(number, leader, frozenset(replicas), frozenset(in_sync), tuple(replicas), leader_epoch)
 
 
 def look(broker: Broker, topic: str | None) -> View | None:
-    """Metadata v4 of one broker, for one topic or for all; None if it does not answer."""
+    """Metadata v7 of one broker, for one topic or for all; None if it does not answer."""
     asked = struct.pack(">i", -1) if topic is None else wire.array([wire.string(topic)])
     try:
         with wire.Connection(broker.address, timeout_s=5) as connection:
-            reader = connection.ask(wire.METADATA, 4, asked + b"\0")
+            reader = connection.ask(wire.METADATA, 7, asked + b"\0")
     except SILENT:
         return None
     reader.i32()

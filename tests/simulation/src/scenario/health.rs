@@ -19,6 +19,12 @@ pub const SETTINGS: [(&str, &str); 3] = [
 ];
 
 impl Stage {
+    /// The brokers have only just started, and one is judged only after it has answered a probe.
+    async fn probed_partition(&mut self, replicas: &[i32]) -> Partition {
+        self.cluster.sleep_ms(1_000).await;
+        self.partition(replicas).await
+    }
+
     /// Starts a write every 100 ms, each on a connection of its own, until one is acknowledged. That must be within `limit_ms`.
     async fn takes_writes_within(&self, partition: &Partition, limit_ms: u64) {
         let mut writes = Vec::new();
@@ -72,14 +78,14 @@ fn stall_ms(ms: u64) -> Fault {
 }
 
 pub async fn a_killed_leader_is_replaced_within_a_second(mut stage: Stage) {
-    let partition = stage.partition(&[1, 2, 3]).await;
+    let partition = stage.probed_partition(&[1, 2, 3]).await;
     stage.cluster.kill(1);
     stage.takes_writes_within(&partition, 1_000).await;
 }
 
 /// On the slow network, the new controller's reads alone take most of a second.
 pub async fn a_killed_controller_is_replaced_within_a_second(mut stage: Stage) {
-    let partition = stage.partition(&[3, 1, 2]).await;
+    let partition = stage.probed_partition(&[3, 1, 2]).await;
     stage.cluster.kill(3);
     stage
         .takes_writes_within(&partition, 1_000 + 100 * stage.cluster.plan.latency_max.as_millis() as u64)
@@ -87,7 +93,7 @@ pub async fn a_killed_controller_is_replaced_within_a_second(mut stage: Stage) {
 }
 
 pub async fn a_frozen_controller_is_replaced_within_three_seconds(mut stage: Stage) {
-    let partition = stage.partition(&[3, 1, 2]).await;
+    let partition = stage.probed_partition(&[3, 1, 2]).await;
     stage.cluster.set_paused(3, true);
     stage.takes_writes_within(&partition, 3_000).await;
     stage.cluster.set_paused(3, false);
@@ -95,7 +101,7 @@ pub async fn a_frozen_controller_is_replaced_within_three_seconds(mut stage: Sta
 
 /// It keeps its session, so nothing else would ever replace it.
 pub async fn a_leader_that_no_peer_reaches_is_replaced_and_knows_it(mut stage: Stage) {
-    let partition = stage.partition(&[1, 2, 3]).await;
+    let partition = stage.probed_partition(&[1, 2, 3]).await;
     [2, 3].into_iter().for_each(|other| stage.block(other, 1));
     stage.takes_writes_within(&partition, 3_000).await;
     assert_eq!(stage.write_at(1, &partition).await, Err(ResponseError::NotLeaderOrFollower));
@@ -103,14 +109,14 @@ pub async fn a_leader_that_no_peer_reaches_is_replaced_and_knows_it(mut stage: S
 }
 
 pub async fn a_leader_whose_disk_hangs_hands_over(mut stage: Stage) {
-    let partition = stage.partition(&[1, 2, 3]).await;
+    let partition = stage.probed_partition(&[1, 2, 3]).await;
     let hang = stage.cluster.disk(1).inject(stall_ms(20_000));
     stage.takes_writes_within(&partition, stage.slow_disk_limit_ms()).await;
     stage.cluster.disk(1).remove_fault(hang);
 }
 
 pub async fn a_follower_whose_disk_crawls_leaves_the_isr(mut stage: Stage) {
-    let (partition, cluster) = (stage.partition(&[1, 2, 3]).await, Rc::clone(&stage.cluster));
+    let (partition, cluster) = (stage.probed_partition(&[1, 2, 3]).await, Rc::clone(&stage.cluster));
     let (crawl, began) = (cluster.disk(2).inject(stall_ms(500)), cluster.now());
     while cluster.observer.state(&partition).is_some_and(|state| state.isr.contains(&2)) {
         assert!(cluster.now().since(began) < Duration::from_secs(3), "broker 2 stays in the ISR");
@@ -123,7 +129,7 @@ pub async fn a_follower_whose_disk_crawls_leaves_the_isr(mut stage: Stage) {
 
 /// The request ends when its timeout says.
 pub async fn the_last_isr_member_keeps_a_partition_although_its_disk_hangs(mut stage: Stage) {
-    let (partition, cluster) = (stage.partition(&[1]).await, Rc::clone(&stage.cluster));
+    let (partition, cluster) = (stage.probed_partition(&[1]).await, Rc::clone(&stage.cluster));
     let (hang, before) = (cluster.disk(1).inject(stall_ms(20_000)), cluster.observer.state(&partition));
     for _ in 0..3 {
         assert_eq!(stage.write_at(1, &partition).await, Err(ResponseError::RequestTimedOut));
@@ -133,7 +139,7 @@ pub async fn the_last_isr_member_keeps_a_partition_although_its_disk_hangs(mut s
 }
 
 pub async fn nothing_moves_while_all_disks_are_equally_slow(mut stage: Stage) {
-    let (partition, cluster) = (stage.partition(&[1, 2, 3]).await, Rc::clone(&stage.cluster));
+    let (partition, cluster) = (stage.probed_partition(&[1, 2, 3]).await, Rc::clone(&stage.cluster));
     let before = cluster.observer.state(&partition);
     let crawls = Vec::from_iter(cluster.brokers().map(|id| (id, cluster.disk(id).inject(stall_ms(400)))));
     for _ in 0..300 {

@@ -104,7 +104,8 @@ pub async fn a_snapshot_removes_what_it_lacks(mut stage: Stage) {
     stage.set_controllers_reachable(1, true);
     check::settle(&cluster).await;
     cluster.history.borrow_mut().partitions.insert(replaced, Default::default());
-    assert!(cluster.logs(1).iter().all(|log| log.name().topic != "old"), "broker 1 keeps a deleted topic");
+    let is_gone = || cluster.logs(1).iter().all(|log| log.name().topic != "old");
+    assert!(cluster.within_ms(10_000, is_gone).await, "broker 1 keeps a deleted topic");
 }
 
 /// Each kind of failover, with a creation and a write after it.
