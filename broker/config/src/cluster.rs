@@ -8,6 +8,8 @@ use thalweg_security::java_options::JavaOptions;
 
 use crate::error::ConfigError;
 use crate::etcd::EtcdConfig;
+use crate::keys::value::InvalidValue;
+use crate::properties::Properties;
 use crate::reader::Reader;
 
 /// The cluster mode, and the ZooKeeper, etcd and controller settings.
@@ -86,9 +88,37 @@ fn controller(reader: &Reader<'_>) -> Result<ControllerConfig, ConfigError> {
     })
 }
 
+/// `broker.probe.timeout.ms`. Whoever has raised a session timeout wants a broker to be allowed that much more silence.
+pub(crate) fn probe_timeout(reader: &Reader<'_>) -> Result<Duration, InvalidValue> {
+    const KEY: &str = "broker.probe.timeout.ms";
+    let (nothing, mut raised) = (Properties::default(), Duration::ZERO);
+    for session in ["etcd.session.timeout.ms", "zookeeper.session.timeout.ms"] {
+        raised = raised.max(reader.millis(session)?.saturating_sub(Reader::new(&nothing).millis(session)?));
+    }
+    Ok(reader.millis(KEY)? + if reader.is_set(KEY) { Duration::ZERO } else { raised })
+}
+
 #[cfg(test)]
 mod tests {
     use crate::resolve;
+
+    #[test]
+    fn a_raised_session_timeout_raises_the_probe_timeout_unless_that_is_set() {
+        let probe_ms = |lines: &[(&str, &str)]| {
+            resolve(lines.iter().copied().collect(), 1).unwrap().0.probe_timeout.as_millis()
+        };
+        assert_eq!(probe_ms(&[]), 1_500);
+        assert_eq!(probe_ms(&[("zookeeper.session.timeout.ms", "3000")]), 1_500);
+        assert_eq!(
+            probe_ms(&[("etcd.endpoints", "http://localhost:2379"), ("etcd.session.timeout.ms", "20000")]),
+            15_500
+        );
+        assert_eq!(probe_ms(&[("zookeeper.session.timeout.ms", "18000")]), 13_500);
+        assert_eq!(
+            probe_ms(&[("zookeeper.session.timeout.ms", "18000"), ("broker.probe.timeout.ms", "1500")]),
+            1_500
+        );
+    }
 
     /// Otherwise an isolated leader could shrink the ISR to itself before it is replaced, leaving no replica to elect.
     #[test]

@@ -67,7 +67,7 @@ pub(crate) enum Role {
     Refused,
 }
 
-/// Which records `unclean.leader.election.enable` gives up.
+/// Which records an unclean election or `unclean.leader.election.enable` gives up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AcceptedLoss {
     None,
@@ -134,7 +134,7 @@ impl Situation {
         brokers.iter().copied().find(|id| self.report_of(*id).is_none())
     }
 
-    /// The highest log start that a deletion has set on another replica.
+    /// The highest log start that a deletion has set on another replica. The log in doubt may have lost its first segments too.
     fn deleted(&self) -> Option<LogStart> {
         self.others.iter().filter_map(|(_, report)| report.deleted).max_by_key(|deleted| deleted.offset)
     }

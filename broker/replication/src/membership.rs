@@ -29,6 +29,8 @@ pub struct DiskState {
     pub is_missing: bool,
     /// The directory in place of the missing one has been used before, so its logs are no substitute for the missing ones.
     pub has_foreign_logs: bool,
+    /// Each missing directory has only stood in for one that is back, so an empty log there is the replica's own.
+    pub has_returned: bool,
     /// Kafka's controller may be active, which holds no election for a replica that takes back its refusal.
     pub is_refusal_final: bool,
 }

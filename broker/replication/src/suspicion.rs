@@ -8,6 +8,7 @@
 //! | Its disk is slow, and its commits take several times as long as those of the others. | demoted |
 //! | It was demoted for silence or its disk a short while ago. That probation doubles each time. | demoted |
 //! | It and this broker have not reached each other for a while. | avoided by this broker |
+//! | It is the controller, and cannot reach a broker that this one reaches. This one has no broken link. | replaced as the controller |
 //! | This broker reaches less than half of the cluster, or half of it without the controller. | in the minority, and judges nobody |
 //!
 //! A leader drops a demoted or avoided follower from the ISR, down to `min.insync.replicas`. The controller moves leadership away from a
@@ -39,6 +40,8 @@ pub(crate) struct HealthReport {
     pub is_impaired: bool,
     /// How long its slowest recent commits have taken.
     pub commit_ms: u64,
+    /// Its `broker.probe.timeout.ms`. It is allowed that much silence, as it is allowed its own session timeout.
+    pub timeout_ms: u64,
 }
 
 /// What this broker concludes.
@@ -50,6 +53,10 @@ pub struct Verdict {
     pub(crate) avoided: BTreeSet<i32>,
     /// The brokers with which this one has no connection.
     pub cut: BTreeSet<i32>,
+    /// The controller, if it has a broken link and this broker has none.
+    pub unfit_controller: Option<i32>,
+    /// This broker has a broken link to one that others may reach, so those should be the controller.
+    pub is_unfit: bool,
     pub(crate) is_in_minority: bool,
     /// In the minority, under a controller that acts on that.
     pub is_isolated: bool,
@@ -83,7 +90,8 @@ struct Probation {
 
 pub(crate) struct Suspicion {
     own: HealthReport,
-    timeout_ticks: u32,
+    /// Since when the controller has had a broken link that this broker lacks.
+    controller_unlinked_since: Option<Monotonic>,
     peers: BTreeMap<i32, Watched>,
     probations: BTreeMap<i32, Probation>,
     commit_peak: Duration,
@@ -92,9 +100,11 @@ pub(crate) struct Suspicion {
 impl Suspicion {
     pub(crate) fn new(timeout: Duration) -> Suspicion {
         Suspicion {
-            own: HealthReport::default(),
-            timeout_ticks: u32::try_from(timeout.as_millis().div_ceil(HEALTH_TICK.as_millis()))
-                .unwrap_or(u32::MAX),
+            own: HealthReport {
+                timeout_ms: u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX),
+                ..HealthReport::default()
+            },
+            controller_unlinked_since: None,
             peers: BTreeMap::new(),
             probations: BTreeMap::new(),
             commit_peak: Duration::ZERO,
@@ -152,8 +162,11 @@ impl Suspicion {
     }
 
     fn unreachable(&self) -> BTreeSet<i32> {
-        let fails = |peer: &Watched| peer.silent_ticks >= self.timeout_ticks || peer.is_dead();
-        self.reports().filter(|(_, peer, _)| fails(peer)).map(|(id, ..)| id).collect()
+        let fails = |peer: &Watched, report: &HealthReport| {
+            let timeout = Duration::from_millis(self.own.timeout_ms.max(report.timeout_ms));
+            HEALTH_TICK.saturating_mul(peer.silent_ticks) >= timeout || peer.is_dead()
+        };
+        self.reports().filter(|(_, peer, report)| fails(peer, report)).map(|(id, ..)| id).collect()
     }
 
     /// `controller` is None unless the active controller is one of the brokers.
@@ -188,7 +201,22 @@ impl Suspicion {
         }
         avoided.retain(|_| !is_in_minority);
         avoided.extend(demoted.keys().filter(|id| **id != own.broker));
+        let is_gone = |id: &i32| demoted.get(id) == Some(&Illness::Unreachable);
+        // Beside only one other broker, nobody else could become the controller.
+        let is_unfit = brokers > 2 && !cut.iter().all(is_gone);
+        // A leader that does not reach the controller can neither shrink its ISR nor be told of a successor.
+        let misses = |one: &HealthReport, other: &HealthReport| one.unreachable.contains(&other.broker);
+        let its =
+            current.iter().find(|report| Some(report.broker) == controller && report.broker != own.broker);
+        let is_unlinked = !is_unfit
+            && its.is_some_and(|its| current.iter().any(|other| misses(its, other) || misses(other, its)));
+        self.controller_unlinked_since = is_unlinked.then(|| self.controller_unlinked_since.unwrap_or(now));
+        let has_lasted = self
+            .controller_unlinked_since
+            .is_some_and(|since| now.since(since) >= HEALTH_TICK * UNLINKED_TICKS);
         Verdict {
+            unfit_controller: controller.filter(|_| has_lasted),
+            is_unfit,
             demoted,
             avoided,
             cut,

@@ -150,7 +150,7 @@ fn broker_config(
         transactions: transaction::resolve(&reader)?,
         retention_check_interval: Duration::from_millis(reader.unsigned("log.retention.check.interval.ms")?),
         replica_lag_max: Duration::from_millis(reader.unsigned("replica.lag.time.max.ms")?),
-        probe_timeout: Duration::from_millis(reader.unsigned("broker.probe.timeout.ms")?),
+        probe_timeout: crate::cluster::probe_timeout(&reader)?,
         follower: follower::resolve(&reader)?,
         has_rack_aware_selector: reader.text("replica.selector.class")?.as_deref() == Some(RACK_AWARE),
         replication_rates: throttle::resolve(&reader)?,

@@ -189,8 +189,8 @@ impl Cluster {
     }
 
     /// Sets the brokers that should not lead, and whether this one should let others become the controller.
-    pub(crate) fn set_health(&self, demoted: BTreeSet<i32>, is_isolated: bool) {
-        self.candidate.set_health(demoted, is_isolated);
+    pub(crate) fn set_health(&self, demoted: BTreeSet<i32>, is_unfit: bool) {
+        self.candidate.set_health(demoted, is_unfit);
     }
 
     /// Ends the term of `controller`, if that is still the controller. An election follows.
@@ -198,7 +198,7 @@ impl Cluster {
         match depose(&self.zk, controller).await {
             Ok(true) => tracing::warn!(
                 event = "controller_deposed",
-                "The controller, broker {controller}, does not respond to the other brokers. They elect a new one."
+                "The controller, broker {controller}, does not respond to one or more of the other brokers. They elect a new one."
             ),
             Ok(false) => (),
             Err(error) => tracing::debug!("Failed to end the term of controller {controller}: {error}"),

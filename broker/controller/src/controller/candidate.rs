@@ -29,8 +29,8 @@ pub(crate) struct Candidate {
     pub(crate) internal_topics: RefCell<Vec<InternalReplication>>,
     /// The brokers that should not lead.
     demoted: RefCell<BTreeSet<i32>>,
-    /// This broker does not reach most others.
-    is_isolated: Cell<bool>,
+    /// Other brokers are better connected, and get a head start in an election.
+    is_unfit: Cell<bool>,
     active: RefCell<Option<Rc<ActiveController>>>,
     /// The number of unclean leader elections in this broker's earlier controller epochs.
     earlier_unclean_elections: Cell<u64>,
@@ -44,7 +44,7 @@ impl Candidate {
             allows_unclean: Rc::default(),
             internal_topics: RefCell::default(),
             demoted: RefCell::default(),
-            is_isolated: Cell::new(false),
+            is_unfit: Cell::new(false),
             active: RefCell::default(),
             earlier_unclean_elections: Cell::new(0),
         }
@@ -55,8 +55,8 @@ impl Candidate {
         self.active.borrow().clone()
     }
 
-    pub(crate) fn set_health(&self, demoted: BTreeSet<i32>, is_isolated: bool) {
-        self.is_isolated.set(is_isolated);
+    pub(crate) fn set_health(&self, demoted: BTreeSet<i32>, is_unfit: bool) {
+        self.is_unfit.set(is_unfit);
         if *self.demoted.borrow() != demoted {
             self.active().inspect(|active| active.demote(demoted.clone()));
             self.demoted.replace(demoted);
@@ -93,7 +93,7 @@ impl Candidate {
                 self.vacant.mark();
                 continue;
             }
-            if self.is_isolated.get() {
+            if self.is_unfit.get() {
                 io.sleep(DEPOSITION_INTERVAL).await;
             }
             match Fence::elect(zk, id, io.wall_clock_ms()).await {

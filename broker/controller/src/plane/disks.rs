@@ -113,7 +113,8 @@ impl Disks {
         for warning in comparison.older_warnings(&self.found) {
             tracing::warn!(event = "log_dir_older", "{warning}.");
         }
-        if let Some(warning) = comparison.missing_warning(broker) {
+        let missing_warning = comparison.missing_warning(broker);
+        if let Some(warning) = &missing_warning {
             tracing::warn!(event = "log_dir_missing", "{warning}.");
         }
         let Comparison { older, has_crashed, mut record, .. } = comparison;
@@ -124,6 +125,7 @@ impl Disks {
             has_crashed: may_refuse && has_crashed,
             is_missing: may_refuse && !record.missing.is_empty(),
             has_foreign_logs: record.has_foreign_logs,
+            has_returned: missing_warning.is_none(),
             is_refusal_final: !may_refuse,
         });
         let compared = record.counter;

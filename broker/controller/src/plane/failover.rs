@@ -1,6 +1,6 @@
 //! Acts on the brokers' probes of each other before any session has expired. Runs on the controller shard.
 //!
-//! An active controller moves leadership away from the demoted brokers. If the controller itself is unreachable, the others end its term.
+//! An active controller moves leadership away from the demoted brokers. If some cannot reach the controller itself, the others end its term.
 //! Both are ordinary elections, so a wrong suspicion loses nothing.
 
 use std::rc::Rc;
@@ -16,14 +16,12 @@ pub(super) async fn run(member: Rc<ClusterMember>, cluster: Rc<Cluster>, replica
     loop {
         let changed = first_of(replicas.verdict_changed(), cluster.contact_changed());
         let verdict = replicas.verdict();
-        // Beside only one other broker, nobody else could become the controller.
-        cluster.set_health(
-            verdict.demoted.keys().copied().collect(),
-            verdict.is_isolated && verdict.cut.len() > 1,
-        );
-        let is_unreachable = |id: &i32| verdict.demoted.get(id) == Some(&Illness::Unreachable);
+        cluster.set_health(verdict.demoted.keys().copied().collect(), verdict.is_unfit);
         let may_stand = member.config.cluster.is_controller_eligible && cluster.broker_epoch().is_some();
-        match cluster.controller().filter(|id| is_unreachable(id) && may_stand) {
+        let is_unfit = |id: &i32| {
+            verdict.demoted.get(id) == Some(&Illness::Unreachable) || verdict.unfit_controller == Some(*id)
+        };
+        match cluster.controller().filter(|id| is_unfit(id) && may_stand) {
             Some(controller) => {
                 let began = member.io.now();
                 let _elapsed = member.io.timeout(DEPOSITION_INTERVAL, cluster.depose(controller)).await;

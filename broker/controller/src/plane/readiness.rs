@@ -28,6 +28,7 @@ pub const UNREACHED: NotReady = NotReady(
     "the active controller has not connected to this broker. Check advertised.listeners, the security settings of the \
      inter-broker listener, and the controller's log",
 );
+const ISOLATED: NotReady = NotReady("this broker and most of the others do not reach each other");
 pub const PARTIAL_METADATA: NotReady = NotReady("the controller has not sent the metadata of all topics yet");
 pub const NO_ROLES: NotReady =
     NotReady("the controller has not sent its leader and follower assignments (LeaderAndIsr) yet");
@@ -106,7 +107,13 @@ async fn report(member: Rc<ClusterMember>, cluster: Rc<Cluster>, host: Rc<dyn Ho
     let mut was_ready_in = None;
     let (mut reported, mut warn_at, mut has_warned) = (None, None, false);
     loop {
-        let changed = cluster.contact_changed();
+        let verdict_changed = member.replicas().ok().map(|replicas| replicas.verdict_changed());
+        let changed = first_of(cluster.contact_changed(), async {
+            match verdict_changed {
+                Some(changed) => changed.await,
+                None => std::future::pending().await,
+            }
+        });
         let (connection_state, now) = (cluster.connection_state(), member.io.now());
         let is_holding = !admitted.is_set();
         let needs_roles =
@@ -116,7 +123,8 @@ async fn report(member: Rc<ClusterMember>, cluster: Rc<Cluster>, host: Rc<dyn Ho
         if let (None | Some(NO_SESSION | UNREGISTERED), Ok(replicas)) = (not_ready, member.replicas()) {
             replicas.membership().inspect(|membership| membership.set_cut_off(not_ready.is_some()));
         }
-        let not_ready = not_ready.map(|why| naming_store(&member, why));
+        let is_isolated = member.replicas().is_ok_and(|replicas| replicas.verdict().is_isolated);
+        let not_ready = not_ready.map(|why| naming_store(&member, why)).or(is_isolated.then_some(ISOLATED));
         host.set_not_ready(not_ready);
         if std::mem::replace(&mut reported, not_ready) != not_ready {
             warn_at = not_ready.map(|_| now.after(NOT_READY_WARNING_AFTER));

@@ -267,8 +267,13 @@ impl<S: StateMachine> Partition<S> {
         let mut options = AppendOptions::DEFAULT;
         options.must_fit_segment = self.must_fit_segment;
         let batch = self.encode(&runtime.io, records).await?;
-        let appended = self.log.append_with(origin, Bytes::from(batch), &options).await;
-        let appended = match appended {
+        let append = self.log.append_with(origin, Bytes::from(batch), &options);
+        let appended = match runtime
+            .replicas
+            .while_leading(self.id, append)
+            .await
+            .map_err(|_deposed| StoreError::Storage)?
+        {
             Ok(appended) => appended,
             Err(ProduceError { error, .. }) => return Err(self.append_failed(runtime, &error).await),
         };

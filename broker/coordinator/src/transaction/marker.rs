@@ -89,7 +89,9 @@ async fn write_one(transactions: Rc<TransactionCoordinator>, write: Write) -> Re
     if transactions.replicas.check_min_isr(partition).is_err() {
         return Err(MarkerError::NotLeader(ResponseError::NotEnoughReplicas));
     }
-    let appended = log.end_transaction(marker, raises_epoch).await;
+    let append = log.end_transaction(marker, raises_epoch);
+    let appended =
+        transactions.replicas.while_leading(partition, append).await.map_err(MarkerError::NotLeader)?;
     let appended = appended.inspect_err(|error| {
         let producer_id = marker.producer_id;
         if let Some(suppressed) = transactions.failure_due("marker") {

@@ -133,7 +133,8 @@ fn after_a_loss_one_log_leads_that_has_every_committed_record_and_no_deleted_one
         // Only a high watermark tells the history from a fork of a later epoch.
         let has_most = kinds.iter().all(|(other, ..)| other.shared() <= content.shared());
         assert!(has_most || content == Content::Fork, "{context}");
-        assert!(logs.iter().flat_map(|other| other.deleted).all(|it| it.offset <= log_start), "{context}");
+        let intact = logs.iter().filter(|other| other.trust == Trust::Complete);
+        assert!(intact.flat_map(|other| other.deleted).all(|it| it.offset <= log_start), "{context}");
         let is_equal = |other: &&LogReport| (other.last_epoch, other.end) == (log.last_epoch, log.end);
         assert!(!log.is_trimmed || logs.iter().filter(is_equal).all(|other| other.is_trimmed), "{context}");
     }

@@ -4,6 +4,7 @@
 //! A wait outlasts a new leader epoch as long as this broker stays the leader, as in Kafka: failing it would make the producer
 //! send the batch again. On a standalone broker every wait succeeds at once.
 
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -66,6 +67,19 @@ impl ReplicaManager {
             places.into_iter().zip(done).for_each(|(place, outcome)| outcomes[place] = outcome);
         }
         outcomes
+    }
+
+    /// Waits for an `append` of the broker's own, which on a disk that hangs may outlast the leadership.
+    ///
+    /// # Errors
+    /// If this broker no longer leads. The batch may be stored all the same.
+    pub async fn while_leading<T>(
+        &self,
+        partition: PartitionId,
+        append: impl Future<Output = T>,
+    ) -> Result<T, ResponseError> {
+        let give_up = || (!self.is_leader(partition)).then_some(Err(ResponseError::NotLeaderOrFollower));
+        self.own_appends.wait(&self.io, false, pin!(async { Ok(append.await) }), give_up).await
     }
 
     /// Waits until the ISR has replicated a batch that the broker itself has written, such as a coordinator

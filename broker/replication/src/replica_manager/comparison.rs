@@ -168,6 +168,9 @@ fn situation(
         spare_bytes: spare_bytes.max().filter(|_| has_all_dirs).unwrap_or(0),
         copies_min: replicas.min_isr(*id).min(partition.replicas.len().saturating_sub(adding)),
         accepted_loss: match replicas.allows_unclean_election(*id) {
+            _ if replicas.offline.borrow().get(id).is_some_and(|offline| offline.is_uncleanly_elected) => {
+                AcceptedLoss::Unreachable
+            }
             false => AcceptedLoss::None,
             true if replicas.follows_metadata_log() => AcceptedLoss::Unreachable,
             true => AcceptedLoss::Displaced,

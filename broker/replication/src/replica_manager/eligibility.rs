@@ -64,6 +64,8 @@ pub(super) struct Offline {
     pub has_directory_failed: bool,
     /// The replica has never had a log that it could have lost.
     pub is_new: bool,
+    /// An unclean election has chosen this replica, and it has not led yet.
+    pub is_uncleanly_elected: bool,
     /// The earliest time at which the controller is asked to send the role again.
     pub retry_at: Monotonic,
     /// From this time on, a registered ISR member counts as alive: either one has fetched, or the session of
@@ -291,6 +293,9 @@ pub(super) fn take_offline(
         is_refused,
         has_directory_failed: matches!(offline_reason, OfflineReason::DirectoryFailed(_)),
         is_new: role.is_new,
+        is_uncleanly_elected: role.is_unclean
+            && *isr == [replicas.broker_id()]
+            && !replicas.follows_metadata_log(),
         refuse_at,
     };
     let before = replicas.offline.borrow_mut().insert(role.id, offline);

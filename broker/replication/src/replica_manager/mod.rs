@@ -27,7 +27,7 @@ use thalweg_engine_core::id::{ByPartition, PartitionId, TopicPartition};
 use thalweg_engine_core::reactor::sync::Notify;
 use thalweg_metadata::{ControlPlane, Metadata};
 use thalweg_net::Connector;
-use thalweg_runtime::{CONTROLLER_SHARD, LogLimiter, Shard};
+use thalweg_runtime::{CONTROLLER_SHARD, LogLimiter, Shard, SlowWaits};
 
 use self::damage::Damage;
 use self::eligibility::Offline;
@@ -92,6 +92,10 @@ pub struct ReplicaManager {
     is_checking_logs: Cell<bool>,
     verdict: RefCell<Verdict>,
     verdict_changes: Notify,
+    /// See [`defers_unclean_election`](Self::defers_unclean_election).
+    deferred_elections: RefCell<HashSet<PartitionId>>,
+    /// See [`while_leading`](Self::while_leading).
+    own_appends: SlowWaits,
     /// The corruption that reads have found in logs. An entry outlasts a StopReplica that keeps the log.
     damage: RefCell<ByPartition<Damage>>,
 }
@@ -149,6 +153,8 @@ impl ReplicaManager {
             is_checking_logs: Cell::new(false),
             verdict: RefCell::default(),
             verdict_changes: Notify::new(),
+            deferred_elections: RefCell::default(),
+            own_appends: SlowWaits::default(),
             damage: RefCell::default(),
         })
     }

@@ -169,8 +169,9 @@ impl ReplicaManager {
             }
             // A KRaft controller also marks the election of the last known leader as unclean, although no
             // operator has accepted data loss.
+            let is_deferred = Box::pin(self.defers_unclean_election(&role)).await;
             let is_loss_accepted =
-                role.is_unclean && leader == broker_id && !membership.follows_metadata_log();
+                role.is_unclean && leader == broker_id && !membership.follows_metadata_log() && !is_deferred;
             let may_be_empty = role.is_new || is_loss_accepted;
             let is_same_epoch = known_epoch == Some(leader_epoch) && offline_epoch.is_none();
             // A truncation holds the lock until its checkpoint is written, which a full disk delays indefinitely.

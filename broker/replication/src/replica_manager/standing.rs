@@ -12,7 +12,7 @@ use thalweg_engine_core::log::Log;
 use thalweg_engine_core::unit::Offset;
 use thalweg_runtime::on_all_shards;
 
-use super::ReplicaManager;
+use super::{ReplicaManager, RoleAssignment};
 use crate::bounds::REPORTED_EPOCHS_MAX;
 use crate::canary::Canary;
 use crate::membership::DiskState;
@@ -96,7 +96,9 @@ impl ReplicaManager {
         let stands_in = disks.is_missing
             && (is_incomplete || !self.is_in_isr(id))
             && (disks.has_foreign_logs
-                || log.as_ref().is_none_or(|log| log.end_at_open() == Some(Offset::ZERO)));
+                || log
+                    .as_ref()
+                    .is_none_or(|log| log.end_at_open() == Some(Offset::ZERO) && !disks.has_returned));
         // With unclean elections, the controller would elect a replica outside the ISR during the comparison.
         let may_be_snapshot = |log: &Rc<Log>| {
             disks.has_crashed
@@ -138,6 +140,32 @@ impl ReplicaManager {
             return log.log_start();
         }
         self.with_leadership(log.id(), |leadership| leadership.start_required()).unwrap_or(Offset::ZERO)
+    }
+
+    /// Whether an unclean election has to wait until this replica has compared its log. The controller knows no logs, and passes over ISR
+    /// members that are in doubt. The operator has given up what cannot be reached, and not what another running replica has.
+    pub(super) async fn defers_unclean_election(&self, role: &RoleAssignment) -> bool {
+        let (id, own) = (role.id, self.broker_id());
+        if !role.is_unclean {
+            self.deferred_elections.borrow_mut().remove(&id);
+            return false;
+        }
+        let is_running =
+            |broker: &i32| *broker != own && self.metadata.image().live_broker(*broker).is_some();
+        // With `unclean.leader.election.enable`, the controller would elect the next replica at once.
+        let begins = role.assignment.leader == own
+            && !self.is_leader(id)
+            && !self.follows_metadata_log()
+            && !self.disk_state().is_refusal_final
+            && !self.allows_unclean_election(id)
+            && role.assignment.replicas.iter().any(is_running);
+        if begins
+            && !self.deferred_elections.borrow().contains(&id)
+            && self.storage.lower_standing(id, Standing::INCOMPLETE).await.is_ok()
+        {
+            self.deferred_elections.borrow_mut().insert(id);
+        }
+        self.deferred_elections.borrow().contains(&id)
     }
 
     pub(super) async fn forget_incomplete(&self, id: PartitionId) {

@@ -88,6 +88,37 @@ fn one_broken_link_moves_no_leader_and_its_ends_stop_waiting_for_each_other() {
 }
 
 #[test]
+fn a_controller_with_a_broken_link_is_replaced_by_the_broker_that_has_none() {
+    let unfit = |cluster: &Cluster| {
+        [1, 2, 3].map(|id| (cluster.verdicts[&id].unfit_controller, cluster.verdicts[&id].is_unfit))
+    };
+    for blocked in [vec![(1, 2)], vec![(2, 1)], vec![(1, 2), (2, 1)]] {
+        let mut cluster = Cluster::of(3);
+        cluster.blocked = blocked;
+        cluster.run(30);
+        assert_eq!(unfit(&cluster)[2], (None, false));
+        cluster.run(10);
+        assert_eq!(unfit(&cluster)[2], (Some(1), false));
+    }
+    let mut cluster = Cluster::of(3);
+    cluster.cut(2, &[3]);
+    cluster.run(60);
+    assert_eq!(unfit(&cluster), [(None, false), (None, true), (None, true)]);
+}
+
+#[test]
+fn a_broker_is_allowed_the_silence_that_its_own_settings_allow() {
+    let mut cluster = Cluster::of(3);
+    cluster.brokers.get_mut(&3).unwrap().own.timeout_ms = 10_000;
+    cluster.run(1);
+    cluster.cut(3, &[1, 2]);
+    cluster.run(95);
+    assert_eq!(cluster.demoted(1), []);
+    cluster.run(10);
+    assert_eq!(cluster.demoted(1), [(3, Unreachable)]);
+}
+
+#[test]
 fn of_two_halves_the_one_with_the_controller_goes_on() {
     let mut cluster = Cluster::of(2);
     cluster.cut(2, &[1]);

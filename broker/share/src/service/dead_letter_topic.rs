@@ -125,7 +125,8 @@ impl SharePartitions {
         }
         let mut options = topic.config.append;
         options.must_fit_segment = self.replicas.batches_must_fit_segment();
-        let appended = log.append_with(Origin::Producer(None), batch, &options).await;
+        let appended =
+            self.replicas.while_leading(id, log.append_with(Origin::Producer(None), batch, &options)).await?;
         let appended = appended.map_err(|failure| DeadLetterError::Append(failure.error))?;
         Ok(self.replicas.wait_for_followers(id, appended.last_offset).await?)
     }

@@ -131,7 +131,8 @@ impl Leader for LocalLeader {
             }
             let mut options = self.topic.config.append;
             options.must_fit_segment = self.replicas.batches_must_fit_segment();
-            let appended = self.log.append_with(Origin::Producer(None), batch, &options).await;
+            let append = self.log.append_with(Origin::Producer(None), batch, &options);
+            let appended = self.replicas.while_leading(self.id, append).await.map_err(refusal)?;
             let appended = appended.map_err(|failure| failure.error.to_string())?;
             self.replicas.wait_for_followers(self.id, appended.last_offset).await.map_err(refusal)
         })

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
 use thalweg_engine_sim::Fault;
+use thalweg_metadata::OFFSETS_TOPIC;
 
 use super::Stage;
 use crate::client::{Acks, Batch, Client};
 use crate::history::Partition;
-use crate::workload::producer;
+use crate::workload::{eventually, producer};
 
 /// The defaults, so that no session expires and no follower lags for too long within the limits here.
 pub const SETTINGS: [(&str, &str); 3] = [
@@ -106,6 +107,31 @@ pub async fn a_leader_that_no_peer_reaches_is_replaced_and_knows_it(mut stage: S
     stage.takes_writes_within(&partition, 3_000).await;
     assert_eq!(stage.write_at(1, &partition).await, Err(ResponseError::NotLeaderOrFollower));
     [2, 3].into_iter().for_each(|other| stage.unblock(other, 1));
+}
+
+pub async fn a_leader_that_does_not_reach_the_controller_gets_another(mut stage: Stage) {
+    let partition = stage.probed_partition(&[1, 2, 3]).await;
+    stage.block(1, 3);
+    stage.block(3, 1);
+    stage.takes_writes_within(&partition, 6_000).await;
+    stage.unblock(1, 3);
+    stage.unblock(3, 1);
+}
+
+pub async fn a_coordinator_whose_disk_hangs_releases_its_commits(mut stage: Stage) {
+    let partition = stage.probed_partition(&[1]).await;
+    eventually(&mut stage.client, "a commit", async |client| client.commit_offset("g", &partition, 1).await)
+        .await;
+    stage.replicate_coordinator(OFFSETS_TOPIC, "g").await;
+    eventually(&mut stage.client, "a commit", async |client| client.commit_offset("g", &partition, 2).await)
+        .await;
+    let hang = stage.cluster.disk(3).inject(stall_ms(20_000));
+    let committed = stage.client.commit_offset_at(3, "g", None, &partition, 3).await;
+    assert!(
+        matches!(committed, Err(ResponseError::NotCoordinator | ResponseError::CoordinatorNotAvailable)),
+        "{committed:?}"
+    );
+    stage.cluster.disk(3).remove_fault(hang);
 }
 
 pub async fn a_leader_whose_disk_hangs_hands_over(mut stage: Stage) {

@@ -125,6 +125,9 @@ scenarios! {
         whole_disk::the_only_replica_waits_for_a_disk_that_is_not_mounted => None,
         whole_disk::a_partition_waits_when_the_disks_of_all_its_replicas_are_not_mounted => None,
         whole_disk::an_unclean_election_gives_up_the_only_copy => None,
+        whole_disk::an_unclean_election_does_not_prefer_a_new_disk_to_an_intact_one => None,
+        whole_disk::an_unclean_election_does_not_prefer_a_stale_replica_to_an_isr_member => None,
+        whole_disk::an_empty_partition_returns_with_its_disk => None,
         whole_disk::a_topic_with_unclean_elections_gives_up_the_only_copy => None,
         whole_disk::a_broker_exits_if_another_process_has_used_its_id => None,
         early::a_leader_that_lost_replicated_batches_gives_up_its_epoch => Some(Canary::RestartedLeaderKeepsEpoch),
@@ -180,6 +183,7 @@ scenarios! {
         health::a_killed_controller_is_replaced_within_a_second => None,
         health::a_frozen_controller_is_replaced_within_three_seconds => None,
         health::a_leader_that_no_peer_reaches_is_replaced_and_knows_it => None,
+        health::a_leader_that_does_not_reach_the_controller_gets_another => None,
     }
     Zookeeper {
         zookeeper::an_older_copy_is_repaired_from_the_logs => None,
@@ -248,6 +252,7 @@ scenarios! {
         standing::a_trimmed_last_isr_member_does_not_empty_the_others => Some(Canary::MissingSegmentsCountAsDeleted),
         standing::replicas_that_are_all_trimmed_go_on_without_a_copy => None,
         health::a_leader_whose_disk_hangs_hands_over => None,
+        health::a_coordinator_whose_disk_hangs_releases_its_commits => None,
         health::a_follower_whose_disk_crawls_leaves_the_isr => None,
         health::the_last_isr_member_keeps_a_partition_although_its_disk_hangs => None,
         health::nothing_moves_while_all_disks_are_equally_slow => None,

@@ -9,7 +9,7 @@ use super::Stage;
 use crate::check;
 use crate::client::{Client, Resource};
 use crate::history::{Guarantees, Partition};
-use crate::workload::eventually;
+use crate::workload::{create_topic, eventually};
 
 /// Longer than the interval at which a broker stamps its directories.
 const STAMP_TIME_MS: u64 = 11_000;
@@ -197,6 +197,48 @@ pub async fn an_unclean_election_gives_up_the_only_copy(mut stage: Stage) {
     cluster.start(1);
     stage.stays_offline(&partition).await;
     cluster.mount_disk(1, current);
+}
+
+/// The controller elects broker 2, the first replica that does not refuse. The audit requires every record.
+pub async fn an_unclean_election_does_not_prefer_a_new_disk_to_an_intact_one(mut stage: Stage) {
+    let (partition, cluster) = (stage.partition(&[2, 1, 3]).await, Rc::clone(&stage.cluster));
+    for id in [1, 2, 3] {
+        cluster.stop(id).await;
+    }
+    [2, 3].into_iter().for_each(|id| cluster.replace_disk(id));
+    cluster.brokers().for_each(|id| cluster.start(id));
+    stage.stays_offline(&partition).await;
+    eventually(&mut stage.client, "an election", async |client| client.elect_unclean_leaders().await).await;
+    stage.wait_for_leader(&partition, 1).await;
+}
+
+/// Broker 2 waits for broker 3, to compare their logs after a crash.
+pub async fn an_unclean_election_does_not_prefer_a_stale_replica_to_an_isr_member(mut stage: Stage) {
+    let (partition, cluster) = (stage.partition(&[1, 2, 3]).await, Rc::clone(&stage.cluster));
+    cluster.stop(1).await;
+    stage.write_some(&partition).await;
+    stage.cut_power_everywhere().await;
+    [1, 2].into_iter().for_each(|id| cluster.start(id));
+    let is_elected = || cluster.observer.state(&partition).is_some_and(|state| state.isr == [1]);
+    for _ in 0..200 {
+        let _too_early = stage.client.elect_unclean_leaders().await;
+        if cluster.within_ms(50, is_elected).await {
+            break;
+        }
+    }
+    assert!(is_elected(), "the election does not choose broker 1");
+    stage.wait_for_leader(&partition, 2).await;
+}
+
+pub async fn an_empty_partition_returns_with_its_disk(stage: Stage) {
+    let cluster = Rc::clone(&stage.cluster);
+    let partition = create_topic(&cluster, "t", &[vec![1]], &[]).await.remove(0);
+    cluster.stop(1).await;
+    let disk = cluster.snapshot_disk(1);
+    cluster.replace_disk(1);
+    cluster.start(1);
+    stage.stays_offline(&partition).await;
+    cluster.mount_disk(1, disk);
 }
 
 pub async fn a_topic_with_unclean_elections_gives_up_the_only_copy(mut stage: Stage) {
