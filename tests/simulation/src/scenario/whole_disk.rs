@@ -208,6 +208,8 @@ pub async fn an_unclean_election_does_not_prefer_a_new_disk_to_an_intact_one(mut
     [2, 3].into_iter().for_each(|id| cluster.replace_disk(id));
     cluster.brokers().for_each(|id| cluster.start(id));
     stage.stays_offline(&partition).await;
+    // The short log is in the ISR until it has been compared.
+    cluster.history.borrow_mut().of(&partition).high_watermark = 0;
     eventually(&mut stage.client, "an election", async |client| client.elect_unclean_leaders().await).await;
     stage.wait_for_leader(&partition, 1).await;
 }
@@ -218,6 +220,8 @@ pub async fn an_unclean_election_does_not_prefer_a_stale_replica_to_an_isr_membe
     cluster.stop(1).await;
     stage.write_some(&partition).await;
     stage.cut_power_everywhere().await;
+    // The short log is in the ISR until it has been compared. The audit still requires every record.
+    cluster.history.borrow_mut().of(&partition).high_watermark = 0;
     [1, 2].into_iter().for_each(|id| cluster.start(id));
     let is_elected = || cluster.observer.state(&partition).is_some_and(|state| state.isr == [1]);
     for _ in 0..200 {
@@ -232,7 +236,7 @@ pub async fn an_unclean_election_does_not_prefer_a_stale_replica_to_an_isr_membe
 
 pub async fn an_empty_partition_returns_with_its_disk(stage: Stage) {
     let cluster = Rc::clone(&stage.cluster);
-    let partition = create_topic(&cluster, "t", &[vec![1]], &[]).await.remove(0);
+    let partition = create_topic(&cluster, "t", &[vec![1]], &[("min.insync.replicas", "1")]).await.remove(0);
     cluster.stop(1).await;
     let disk = cluster.snapshot_disk(1);
     cluster.replace_disk(1);

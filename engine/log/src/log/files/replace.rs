@@ -30,6 +30,8 @@ use super::deletion::unlink_all;
 use crate::log::index::IndexLock;
 use crate::log::state::FlushLock;
 use crate::log::status::Status;
+use crate::log::tail::Chunk;
+use crate::log::tail::eviction::drop_oldest_chunk;
 use crate::log::{Log, Phase, PinExclusion};
 
 /// A compacted segment, synced as `.log.cleaned`.
@@ -190,6 +192,11 @@ impl SegmentSwap<'_> {
     fn swap_state(&self, locks: (&FlushLock, &IndexLock)) {
         let Self { log, group, cleaned } = *self;
         assert!(log.files.is_swapping(), "segments are replaced outside a swap");
+        // The tail would go on serving aborted records, after a later pass has forgotten that they were aborted.
+        let is_replaced = |chunk: &Chunk| Some(&chunk.segment) <= group.last();
+        while log.with_state(|state| state.tail().chunks().front().is_some_and(is_replaced))
+            && drop_oldest_chunk(log)
+        {}
         log.state.borrow_mut().replace_segments(locks, group, cleaned);
         log.indexer.forget(|base| group.contains(&base));
         log.indexer.count_all_entries(log.state().segments());
