@@ -196,9 +196,9 @@ async fn probe(replicas: Rc<ReplicaManager>, evidence: Rc<Evidence>, broker: i32
     let mut without_report = Duration::ZERO;
     loop {
         let response = exchange(&replicas, &mut connection, broker).await;
-        let mut suspicion = evidence.suspicion.borrow_mut();
         let (is_news, pause) = match response {
             Ok(report) => {
+                let mut suspicion = evidence.suspicion.borrow_mut();
                 let opinion = report.as_ref().map(|report| (report.unreachable.clone(), report.is_impaired));
                 // Until it agrees that a broker is unreachable, its next report is what a failover waits for.
                 let is_awaited =
@@ -211,6 +211,7 @@ async fn probe(replicas: Rc<ReplicaManager>, evidence: Rc<Evidence>, broker: i32
                 (std::mem::take(&mut failures) > 0 || has_changed, pause)
             }
             Err(error) => {
+                let mut suspicion = evidence.suspicion.borrow_mut();
                 (connection, failures) = (None, failures.saturating_add(1));
                 match error.kind() {
                     ErrorKind::ConnectionRefused => suspicion.note_refusal(broker),
@@ -229,7 +230,6 @@ async fn probe(replicas: Rc<ReplicaManager>, evidence: Rc<Evidence>, broker: i32
                 )
             }
         };
-        drop(suspicion);
         if is_news {
             evidence.arrived.notify_all();
         }
