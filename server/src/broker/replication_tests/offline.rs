@@ -38,7 +38,15 @@ fn an_isr_member_without_its_log_creates_none_unless_it_was_elected_uncleanly() 
             assert_eq!(broker.try_assign(known(state)).await, Err(KafkaStorageError));
             assert!(!broker.has_log());
         }
-        broker.assign(LeaderAndIsrPartition { leader_recovery_state: 1, ..known(leader(8, &[1])) }).await;
+        let unclean =
+            |epoch| LeaderAndIsrPartition { leader_recovery_state: 1, ..known(leader(epoch, &[1])) };
+        assert_eq!(
+            broker.try_assign(unclean(8)).await,
+            Err(KafkaStorageError),
+            "it first asks the other replica"
+        );
+        broker.pause(15).await;
+        broker.assign(unclean(9)).await;
         assert_eq!(broker.produce(-1).await, Ok(0));
     });
 }

@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use kafka_protocol::error::ResponseError;
 use serde_json::Value;
 use thalweg_controller::testing::Op;
 
@@ -223,6 +224,11 @@ pub async fn an_unclean_election_does_not_prefer_a_stale_replica_to_an_isr_membe
     // The short log is in the ISR until it has been compared. The audit still requires every record.
     cluster.history.borrow_mut().of(&partition).high_watermark = 0;
     [1, 2].into_iter().for_each(|id| cluster.start(id));
+    let knows_both = async |client: &mut Client| match client.metadata(1, "t").await?.brokers.len() {
+        2 => Ok(()),
+        _ => Err(ResponseError::BrokerNotAvailable),
+    };
+    eventually(&mut stage.client, "the registration of broker 2", knows_both).await;
     let is_elected = || cluster.observer.state(&partition).is_some_and(|state| state.isr == [1]);
     for _ in 0..200 {
         let _too_early = stage.client.elect_unclean_leaders().await;
@@ -236,7 +242,10 @@ pub async fn an_unclean_election_does_not_prefer_a_stale_replica_to_an_isr_membe
 
 pub async fn an_empty_partition_returns_with_its_disk(stage: Stage) {
     let cluster = Rc::clone(&stage.cluster);
-    let partition = create_topic(&cluster, "t", &[vec![1]], &[("min.insync.replicas", "1")]).await.remove(0);
+    let partition =
+        create_topic(&cluster, "t", &[vec![1]], &[("min.insync.replicas", "1"), ("retention.ms", "-1")])
+            .await
+            .remove(0);
     cluster.stop(1).await;
     let disk = cluster.snapshot_disk(1);
     cluster.replace_disk(1);
