@@ -119,9 +119,11 @@ async fn report(member: Rc<ClusterMember>, cluster: Rc<Cluster>, host: Rc<dyn Ho
         let needs_roles =
             || was_ready_in != connection_state.broker_epoch && has_replicas(&member.metadata.image());
         let not_ready = not_ready_reason(&connection_state, now, is_holding, needs_roles);
-        // It stays cut off during the steps between a new registration and its roles.
+        // It stays cut off during the steps between a new registration and its roles. Before its first metadata, it has none that
+        // could be outdated, and the other brokers may not list it yet.
         if let (None | Some(NO_SESSION | UNREGISTERED), Ok(replicas)) = (not_ready, member.replicas()) {
-            replicas.membership().inspect(|membership| membership.set_cut_off(not_ready.is_some()));
+            let is_cut_off = not_ready.is_some() && !is_holding;
+            replicas.membership().inspect(|membership| membership.set_cut_off(is_cut_off));
         }
         let is_isolated = member.replicas().is_ok_and(|replicas| replicas.verdict().is_isolated);
         let not_ready = not_ready.map(|why| naming_store(&member, why)).or(is_isolated.then_some(ISOLATED));
