@@ -112,6 +112,11 @@ pub(crate) const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 pub(crate) const PROBE_RETRY: Duration = Duration::from_millis(50);
 pub(crate) const SILENT_PEER_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
+/// Every so many probes, and the first on a connection, are padded to more than a jumbo frame, and so are their responses. A network with
+/// a wrong MTU passes only small packets.
+pub(crate) const PROBES_PER_LARGE_ONE: u32 = 10;
+pub(crate) const LARGE_PROBE_BYTES: usize = 9_000;
+
 /// After this many refused connections a broker counts as dead. One may meet a listener that is being reconfigured.
 pub(crate) const REFUSALS_OF_A_DEAD_BROKER: u32 = 2;
 

@@ -22,7 +22,10 @@ use uuid::Uuid;
 pub async fn topic_of(io: &Io, directory: &Path) -> Result<Option<Uuid>, StartError> {
     let file = directory.join(partition_metadata::FILE_NAME);
     let Some(bytes) = read_file(io, &file).await? else { return Ok(None) };
-    let damaged = |fault: Malformed| StartError::Format { path: file, what: fault.to_string() };
+    let damaged = |fault: Malformed| {
+        let what = format!("{fault}. Copy that file from another partition of the topic, on any broker");
+        StartError::Format { path: file, what }
+    };
     partition_metadata::decode(&bytes).map(Some).map_err(damaged)
 }
 

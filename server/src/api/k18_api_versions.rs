@@ -52,7 +52,8 @@ async fn handle(services: Rc<AuthenticationServices>, request: Request) -> Resul
     }
     let image = services.metadata.image();
     if &*body.client_software_name == PROBE_SOFTWARE
-        && let Some(report) = services.replicas.health_report().filter(|_| is_broker(&services, &request))
+        && let Some(report) =
+            services.replicas.health_report(request.body().len()).filter(|_| is_broker(&services, &request))
     {
         let response = kafka_protocol::messages::ApiVersionsResponse::default()
             .with_unknown_tagged_field(PEER_TAG, report);

@@ -82,7 +82,10 @@ async fn replay<S: StateMachine>(
     while offset < end.max(log.committed().get()) {
         log.wait_past(Offset::new(offset), Isolation::Replica).await;
         let request = ReadRequest { offset, max_bytes: LOAD_READ_BYTES, at_least_one: true, once: true };
-        let slice = match log.read_isolated(request, Isolation::Replica).await {
+        let read = log.read_isolated(request, Isolation::Replica).await;
+        let slice = match read
+            .and_then(|slice| runtime.replicas.check_nothing_skipped(log, offset).map(|()| slice))
+        {
             Ok(slice) => slice,
             Err(ReadError::Io(failure)) => {
                 let (partition, contents) = (log.name(), S::CONTENTS);

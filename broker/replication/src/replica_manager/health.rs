@@ -19,7 +19,10 @@ use thalweg_net::Peer;
 use thalweg_runtime::{Turns, on_all_shards};
 
 use super::{ReplicaManager, isr};
-use crate::bounds::{HEALTH_TICK, IDLE_DISK_TICK, PROBE_INTERVAL, PROBE_RETRY, SILENT_PEER_PROBE_INTERVAL};
+use crate::bounds::{
+    HEALTH_TICK, IDLE_DISK_TICK, LARGE_PROBE_BYTES, PROBE_INTERVAL, PROBE_RETRY, PROBES_PER_LARGE_ONE,
+    SILENT_PEER_PROBE_INTERVAL,
+};
 use crate::disk_pace::DiskPace;
 use crate::membership::Membership;
 use crate::report::PEER_TAG;
@@ -40,9 +43,11 @@ struct Evidence {
 }
 
 impl ReplicaManager {
-    /// The report for a probe of another broker. None on a standalone broker, and while probes are off.
-    pub fn health_report(&self) -> Option<Bytes> {
-        self.membership.as_ref()?.health_report()
+    /// The report for a probe of another broker, which is large if that is. None on a standalone broker, and while probes are off.
+    pub fn health_report(&self, probe_bytes: usize) -> Option<Bytes> {
+        let mut report = Vec::from(self.membership.as_ref()?.health_report()?);
+        report.resize(report.len().max(probe_bytes.min(LARGE_PROBE_BYTES)), b' ');
+        Some(report.into())
     }
 
     /// What this shard has last been told about the cluster's health.
@@ -194,8 +199,9 @@ async fn probe(replicas: Rc<ReplicaManager>, evidence: Rc<Evidence>, broker: i32
     let (mut connection, mut last, mut failures) = (None, None, 0_u32);
     // A broker that is starting has no report yet, and Kafka never has one.
     let mut without_report = Duration::ZERO;
-    loop {
-        let response = exchange(&replicas, &mut connection, broker).await;
+    for number in (0..PROBES_PER_LARGE_ONE).cycle() {
+        let is_large = last.is_some() && (number == 0 || connection.is_none());
+        let response = exchange(&replicas, &mut connection, broker, is_large).await;
         let (is_news, pause) = match response {
             Ok(report) => {
                 let mut suspicion = evidence.suspicion.borrow_mut();
@@ -241,6 +247,7 @@ async fn exchange(
     replicas: &ReplicaManager,
     connection: &mut Option<Peer>,
     broker: i32,
+    is_large: bool,
 ) -> io::Result<Option<HealthReport>> {
     let peer = match connection {
         Some(peer) => peer,
@@ -254,7 +261,9 @@ async fn exchange(
                 .insert(Peer::connect(&replicas.io, &replicas.connector, &endpoint, &name, timeout).await?)
         }
     };
+    let padding = Bytes::from_static(if is_large { &[0; LARGE_PROBE_BYTES] } else { &[] });
     let request = ApiVersionsRequest::default()
+        .with_unknown_tagged_field(PEER_TAG, padding)
         .with_client_software_name(StrBytes::from_static_str(PROBE_SOFTWARE))
         .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
     let response: ApiVersionsResponse = peer.client_request(API_VERSIONS.0, API_VERSIONS.1, &request).await?;

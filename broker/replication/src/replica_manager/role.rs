@@ -247,6 +247,7 @@ impl ReplicaManager {
         let (leader, leader_epoch) = (role.assignment.leader, role.assignment.leader_epoch);
         let (broker_id, now) = (self.broker_id(), self.io.now());
         replica.note_reassignment(role.reassigning);
+        replica.log().set_has_peers(role.assignment.replicas.len() > 1);
         replica.begin_epoch(leader_epoch, leader == broker_id);
         if leader == broker_id {
             let deleted_below = self.start_for_follower(replica.log());

@@ -19,11 +19,19 @@ pub struct Standing {
     pub damaged_at: Option<Offset>,
     /// Compaction has removed tombstones or transaction markers below this offset. A replica that ends before it can never get them.
     pub purged_below: Option<Offset>,
+    /// While the log is compacted no further than this, each of its segments ends where the next one begins. A cleaner that leaves gaps
+    /// there, such as Kafka's, does not raise it.
+    pub sealed_below: Option<Offset>,
 }
 
 impl Standing {
-    pub const COMPLETE: Standing =
-        Standing { is_incomplete: false, trimmed_below: None, damaged_at: None, purged_below: None };
+    pub const COMPLETE: Standing = Standing {
+        is_incomplete: false,
+        trimmed_below: None,
+        damaged_at: None,
+        purged_below: None,
+        sealed_below: None,
+    };
     pub const INCOMPLETE: Standing = Standing { is_incomplete: true, ..Standing::COMPLETE };
 
     pub fn trimmed_below(offset: Offset) -> Standing {
@@ -38,6 +46,10 @@ impl Standing {
         Standing { purged_below: Some(offset), ..Standing::COMPLETE }
     }
 
+    pub fn sealed_below(offset: Offset) -> Standing {
+        Standing { sealed_below: Some(offset), ..Standing::COMPLETE }
+    }
+
     /// The facts of both. Of two damaged places, the first is kept.
     #[must_use]
     pub fn merged(self, other: Standing) -> Standing {
@@ -46,6 +58,7 @@ impl Standing {
             trimmed_below: self.trimmed_below.max(other.trimmed_below),
             damaged_at: self.damaged_at.into_iter().chain(other.damaged_at).min(),
             purged_below: self.purged_below.max(other.purged_below),
+            sealed_below: self.sealed_below.max(other.sealed_below),
         }
     }
 
@@ -54,10 +67,14 @@ impl Standing {
         self.trimmed_below >= Some(log_start)
     }
 
-    /// `thalweg-standing.TOPICID.N[.incomplete][.trimmed-OFFSET][.damaged-OFFSET][.purged-OFFSET]`
+    /// `thalweg-standing.TOPICID.N[.incomplete][.trimmed-OFFSET][.damaged-OFFSET][.purged-OFFSET][.sealed-OFFSET]`
     pub fn file_name(self, partition: PartitionId) -> String {
-        let offsets =
-            [("trimmed", self.trimmed_below), ("damaged", self.damaged_at), ("purged", self.purged_below)];
+        let offsets = [
+            ("trimmed", self.trimmed_below),
+            ("damaged", self.damaged_at),
+            ("purged", self.purged_below),
+            ("sealed", self.sealed_below),
+        ];
         let offsets = offsets.into_iter().filter_map(|(fact, offset)| Some(format!(".{fact}-{}", offset?)));
         let incomplete = if self.is_incomplete { ".incomplete" } else { "" };
         format!("thalweg-standing.{}{incomplete}{}", partition_name(partition), String::from_iter(offsets))
@@ -83,6 +100,7 @@ impl Standing {
             Some(("trimmed", Ok(offset))) => Standing::trimmed_below(offset),
             Some(("damaged", Ok(offset))) => Standing::damaged_at(offset),
             Some(("purged", Ok(offset))) => Standing::purged_below(offset),
+            Some(("sealed", Ok(offset))) => Standing::sealed_below(offset),
             _ => Standing::INCOMPLETE,
         }
     }
@@ -104,9 +122,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn file_names_round_trip(is_incomplete: bool, offsets in prop::array::uniform3(prop::option::of(0..i64::MAX))) {
-            let [trimmed_below, damaged_at, purged_below] = offsets.map(|offset| offset.map(Offset::new));
-            let standing = Standing { is_incomplete, trimmed_below, damaged_at, purged_below };
+        fn file_names_round_trip(is_incomplete: bool, offsets in prop::array::uniform4(prop::option::of(0..i64::MAX))) {
+            let [trimmed_below, damaged_at, purged_below, sealed_below] = offsets.map(|offset| offset.map(Offset::new));
+            let standing = Standing { is_incomplete, trimmed_below, damaged_at, purged_below, sealed_below };
             prop_assert!(standing.file_name(ID).len() <= 255);
             prop_assert_eq!(Standing::parse(&standing.file_name(ID)), Some((ID, standing)));
         }

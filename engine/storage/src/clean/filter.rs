@@ -10,11 +10,12 @@ use std::ops::Range;
 use thalweg_engine_format::bounds::DECOMPRESSED_BYTES_MAX;
 use thalweg_engine_format::record::BatchHeaderBytes;
 use thalweg_engine_format::record::sliced::{Pace, SlicedBuffer};
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::reactor::Io;
 use thalweg_engine_log::bounds::DECODE_RECORD_WORK;
 use thalweg_protocol::batch::{
-    ATTRIBUTE_CODEC_MASK, ATTRIBUTE_DELETE_HORIZON, ATTRIBUTES_AT, BASE_TIMESTAMP_AT, BatchView, COUNT_AT,
-    MAX_TIMESTAMP_AT, NO_TIMESTAMP, Record, RecordError, Records, TimestampType,
+    ATTRIBUTE_CODEC_MASK, ATTRIBUTE_DELETE_HORIZON, ATTRIBUTES_AT, BASE_TIMESTAMP_AT, BatchBuilder,
+    BatchView, COUNT_AT, MAX_TIMESTAMP_AT, NO_TIMESTAMP, Record, RecordError, Records, TimestampType,
 };
 use thalweg_protocol::varint;
 
@@ -194,6 +195,17 @@ pub(super) fn emptied(view: &BatchView<'_>) -> Vec<u8> {
     header.seal(&[])
 }
 
+/// An empty batch of no producer, which only occupies `offset`.
+pub(super) fn placeholder(offset: Offset, leader_epoch: i32) -> Vec<u8> {
+    let batch = BatchBuilder::new()
+        .base_offset(offset.get())
+        .leader_epoch(leader_epoch)
+        .record(0, None, None)
+        .build();
+    let Ok(view) = BatchView::parse(&batch) else { panic!("a batch that was just made") };
+    emptied(&view)
+}
+
 /// Sets the delete horizon of a transaction marker that is no longer needed.
 pub(super) fn with_horizon(view: BatchView<'_>, at_ms: i64) -> Vec<u8> {
     let (mut records, mut body, mut start) = (view.body(), Vec::new(), Vec::new());
@@ -213,7 +225,7 @@ pub(super) fn horizon(view: &BatchView<'_>) -> Option<i64> {
 
 #[cfg(test)]
 mod tests {
-    use thalweg_protocol::batch::{BatchBuilder, HEADER_BYTES, stamp};
+    use thalweg_protocol::batch::{HEADER_BYTES, stamp};
 
     use super::*;
     use crate::clean::at_once;

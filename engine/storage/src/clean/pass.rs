@@ -15,7 +15,7 @@ use thalweg_protocol::batch::{BatchView, Codec, Records};
 use thalweg_protocol::message_set::Messages;
 
 use super::CleanerOptions;
-use super::filter::{RecordFilter, Retained, Rules, emptied, horizon, with_horizon};
+use super::filter::{RecordFilter, Retained, Rules, emptied, horizon, placeholder, with_horizon};
 use super::offset_map::OffsetMap;
 use super::range::Range;
 use super::segment::{CleanedWriter, SegmentReader};
@@ -55,7 +55,8 @@ pub(crate) struct Purging<R> {
     pub record: R,
 }
 
-/// Compacts as much of `range` as fits the offset map. Setting `over` cancels the pass.
+/// Compacts as much of `range` as fits the offset map. Setting `over` cancels the pass. If it `seals`, each segment that it
+/// leaves ends where the next one begins, if need be with an empty batch. A segment that another program deletes or shortens then shows.
 ///
 /// # Errors
 /// See [`CleanError`]. Each group of segments is either replaced completely or unchanged.
@@ -66,6 +67,7 @@ pub(crate) async fn clean(
     map_bytes_max: u64,
     over: &Latch,
     purging: Purging<impl AsyncFn(Offset) -> Result<(), IoFailure>>,
+    seals: bool,
 ) -> Result<Cleaned, CleanError> {
     let io = log.io().clone();
     let keys = (range.end - range.first_dirty).unsigned_abs();
@@ -81,6 +83,7 @@ pub(crate) async fn clean(
         cleaned: Cleaned::default(),
         transactions,
         purged_below: None,
+        seals,
     };
     pass.build_offset_map(range, &mut map).await?;
     // Cap the end at the range, because the offset deltas in records come from the client and may be too large.
@@ -109,6 +112,7 @@ struct Pass<'a> {
     transactions: CleanedTransactions,
     /// The end of the last batch that has lost a tombstone or was a marker, unless that is recorded.
     purged_below: Option<Offset>,
+    seals: bool,
 }
 
 impl Pass<'_> {
@@ -277,7 +281,10 @@ impl Pass<'_> {
         writer: &mut CleanedWriter,
     ) -> Result<bool, CleanError> {
         let last_of_producer = self.log.state().last_offsets_of_producers();
-        let mut changed = false;
+        let (Some(first), Some(last)) = (group.first(), group.last()) else { return Ok(false) };
+        // A segment before a gap that is too wide for its index has to end early.
+        let seals = self.seals && last.next_offset - first.base_offset <= i64::from(i32::MAX);
+        let (mut changed, mut end, mut last_epoch) = (false, first.base_offset, -1);
         for segment in group {
             let mut reader = SegmentReader::open(self.log, *segment).await?;
             while let Some(batch) = reader.next(&mut self.throttle).await? {
@@ -286,21 +293,29 @@ impl Pass<'_> {
                 let keeps_sequence =
                     last_of_producer.get(&view.producer_id()) == Some(&Offset::new(view.last_offset()));
                 // A fetch from a gap at the end of the log would find no batch. A truncation leaves an empty one there.
+                let after = Offset::after(view.last_offset());
                 let keeps_end = view.count() == 0
                     && view.producer_id() < 0
-                    && view.last_offset() + 1 == self.log.end().get();
+                    && (after == self.log.end() || seals && after == last.next_offset);
+                last_epoch = view.leader_epoch();
                 let left =
                     self.filter_batch(&reader, &batch, &view, rules, keeps_sequence || keeps_end).await?;
                 let is_changed = left.as_ref().is_none_or(|left| left.as_ptr() != batch.as_ptr());
                 if is_changed && horizon(&view).is_some_and(|at_ms| at_ms <= rules.now_ms) {
-                    self.purged_below = Some(Offset::after(view.last_offset()));
+                    self.purged_below = Some(after);
                 }
                 changed |= is_changed;
                 if let Some(left) = left {
                     writer.push(&left).await?;
+                    end = after;
                 }
                 self.turn(batch.len()).await?;
             }
+        }
+        if seals && end < last.next_offset {
+            let offset = last.next_offset - 1;
+            writer.push(&placeholder(offset, last_epoch.max(self.log.epoch_of(offset)))).await?;
+            changed = true;
         }
         Ok(changed)
     }

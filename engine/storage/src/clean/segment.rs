@@ -56,10 +56,19 @@ impl SegmentReader {
     /// The next batch; None at the end of the segment.
     pub async fn next(&mut self, throttle: &mut Throttle) -> Result<Option<Bytes>, CleanError> {
         let left = usize::try_from(self.segment.bytes - self.position).unwrap_or(usize::MAX);
+        self.previous_end = self.end;
         if left == 0 {
+            let missing = self.end.max(self.log.local_start())..self.segment.next_offset;
+            if self.log.has_lost(missing.clone()) {
+                self.previous_end = missing.start;
+                return Err(self.damage(format!(
+                    "offsets {} to {} are missing. A segment file was deleted or shortened",
+                    missing.start,
+                    missing.end - 1
+                )));
+            }
             return Ok(None);
         }
-        self.previous_end = self.end;
         let header = self.at_position(left.min(HEADER_BYTES)).await?;
         let header = BatchHeader::decode(&header).map_err(|what| self.damage(what))?;
         let total = header.total_bytes;

@@ -1,7 +1,7 @@
 //! Compacts a shard's logs in the background: one at a time, the dirtiest first.
 
-use std::collections::HashSet;
-use std::rc::Rc;
+use std::collections::{HashMap, HashSet};
+use std::rc::{Rc, Weak};
 
 use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::id::PartitionId;
@@ -56,10 +56,14 @@ impl Storage {
 
     /// Repeatedly compacts the dirtiest log that is due, and backs off when there is none.
     async fn clean_during(&self, run: &CleanerRun) {
-        // The uncleanable logs, which are reported once, and those that failed and are skipped until the next backoff.
-        let (mut uncleanable, mut backing_off) = (HashSet::new(), HashSet::new());
+        // The uncleanable logs, which are reported once, and those that failed and are skipped until the next backoff. A replica that
+        // is copied again has a new log.
+        let (mut uncleanable, mut backing_off) = (HashMap::<PartitionId, Weak<Log>>::new(), HashSet::new());
         while !run.over.is_set() {
-            let is_skipped = |id: PartitionId| uncleanable.contains(&id) || backing_off.contains(&id);
+            let is_skipped = |log: &Log| {
+                backing_off.contains(&log.id())
+                    || uncleanable.get(&log.id()).is_some_and(|known| std::ptr::eq(known.as_ptr(), log))
+            };
             let dirtiest = self.dirtiest(is_skipped).await;
             if dirtiest.is_empty() {
                 backing_off.clear();
@@ -73,8 +77,11 @@ impl Storage {
                     continue;
                 };
                 if let Err(error) = self.clean(&log, &range, run).await {
-                    let is_final = matches!(error, CleanError::Uncleanable(_) | CleanError::TooLarge { .. });
-                    if is_final { &mut uncleanable } else { &mut backing_off }.insert(log.id());
+                    if matches!(error, CleanError::Uncleanable(_) | CleanError::TooLarge { .. }) {
+                        uncleanable.insert(log.id(), Rc::downgrade(&log));
+                    } else {
+                        backing_off.insert(log.id());
+                    }
                 }
             }
         }
@@ -82,9 +89,9 @@ impl Storage {
 
     /// The logs with the greatest shares of dirty bytes among those that are due, the dirtiest first. The more
     /// are due, the more it returns, because each search visits all logs.
-    async fn dirtiest(&self, is_skipped: impl Fn(PartitionId) -> bool) -> Vec<Rc<Log>> {
+    async fn dirtiest(&self, is_skipped: impl Fn(&Log) -> bool) -> Vec<Rc<Log>> {
         let mut due = Vec::new();
-        let compacted = self.find_logs(|log| log.options().compact && !is_skipped(log.id())).await;
+        let compacted = self.find_logs(|log| log.options().compact && !is_skipped(log)).await;
         for (done, log) in (1..).zip(compacted) {
             due.extend(due_range(&log).await.map(|range| (range.dirty_ratio, log)));
             if done % CLEAN_SEARCH_LOGS_PER_TURN == 0 {
@@ -112,7 +119,8 @@ impl Storage {
             false => Ok(()),
         };
         let purging = Purging { is_allowed: !self.tombstones_kept.borrow().contains_key(&log.id()), record };
-        let outcome = clean::clean(log, range, &run.options, map_bytes_max, &run.over, purging).await;
+        let outcome =
+            clean::clean(log, range, &run.options, map_bytes_max, &run.over, purging, self.in_cluster).await;
         // A segment that is truncated while it is read looks corrupt.
         let outcome = if log.state().truncations() == range.truncations {
             outcome
@@ -139,6 +147,12 @@ impl Storage {
         {
             // Replication reads there, and has the replica copied again.
             self.note_standing(log.id(), Standing::damaged_at(Offset::new(corruption.offset)));
+        }
+        if outcome.is_ok() && self.in_cluster {
+            log.note_sealed();
+            let sealed = Standing::sealed_below(log.with_state(|state| state.cleaned()));
+            // Without the file, the next start only cannot tell a missing segment from a gap, until the next pass.
+            let _errs_on_the_safe_side = self.lower_standing(log.id(), sealed).await;
         }
         outcome.map(drop)
     }

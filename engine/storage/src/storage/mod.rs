@@ -216,6 +216,10 @@ impl Storage {
         };
         let (cold, tails) = (Rc::clone(&self.cold), Rc::clone(&self.tails));
         let log = Log::open(seed, Rc::clone(volume), cold, tails, Arc::clone(options), self.leader_epoch);
+        let sealed_below = self.standing(log.id()).sealed_below.unwrap_or_default();
+        if self.in_cluster && log.with_state(|state| state.cleaned()) <= sealed_below {
+            log.note_sealed();
+        }
         self.producer_budget.borrow().iter().for_each(|budget| log.charge_producers_to(budget));
         self.logs.borrow_mut().insert(log);
         self.placement_changed();

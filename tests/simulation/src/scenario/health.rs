@@ -141,6 +141,21 @@ pub async fn a_leader_whose_disk_hangs_hands_over(mut stage: Stage) {
     stage.cluster.disk(1).remove_fault(hang);
 }
 
+/// The leader is needed in the ISR until the other broker is back in it. Its waiting writes must then not outlast its leadership.
+pub async fn a_leader_whose_disk_hangs_while_another_broker_resumes_releases_its_writes(mut stage: Stage) {
+    let (partition, cluster) = (stage.probed_partition(&[2, 1, 3]).await, Rc::clone(&stage.cluster));
+    cluster.set_paused(2, true);
+    cluster.sleep_between_ms(4_000, 12_000).await;
+    stage.wait_for_leader(&partition, 1).await;
+    cluster.set_paused(2, false);
+    cluster.sleep_between_ms(0, 500).await;
+    let hang = cluster.disk(1).inject(stall_ms(20_000));
+    stage.takes_writes_within(&partition, 10_000).await;
+    cluster.sleep_ms(1_000).await;
+    assert_eq!(stage.write_at(1, &partition).await, Err(ResponseError::NotLeaderOrFollower));
+    cluster.disk(1).remove_fault(hang);
+}
+
 pub async fn a_follower_whose_disk_crawls_leaves_the_isr(mut stage: Stage) {
     let (partition, cluster) = (stage.probed_partition(&[1, 2, 3]).await, Rc::clone(&stage.cluster));
     let (crawl, began) = (cluster.disk(2).inject(stall_ms(500)), cluster.now());

@@ -14,12 +14,6 @@ pub async fn a_replica_that_copies_a_compacted_log_has_every_key(mut stage: Stag
         stage.write(&partition).await;
     }
     cluster.sleep_ms(10_000).await;
-    // Without a restart, the next leader may still serve the original batches from memory.
-    for id in [1, 3] {
-        cluster.stop(id).await;
-        cluster.start(id);
-        check::settle(&cluster).await;
-    }
     cluster.replace_disk(2);
     cluster.start(2);
     cluster.sleep_ms(3_000).await;

@@ -3,10 +3,11 @@
 use std::rc::Rc;
 
 use thalweg_engine_core::io::Driver;
+use thalweg_protocol::batch::BatchView;
 
 use super::Stage;
 use crate::check;
-use crate::client::Client;
+use crate::client::{Client, Isolation, Route};
 use crate::cluster::Cluster;
 use crate::history::Partition;
 use crate::workload::{COMPACTED_SETTINGS, create_topic, eventually, producer};
@@ -47,6 +48,47 @@ pub async fn a_deleted_key_stays_deleted_after_a_long_absence(mut stage: Stage) 
     cluster.sleep_ms(2_000).await;
     check::settle(&cluster).await;
     assert!(cluster.within_ms(5_000, || !has_former_log(&cluster, 2)).await, "the former log stays");
+}
+
+/// Its cleaner must not close the gap. The audit compares the rows of all replicas.
+pub async fn a_compacted_replica_with_an_emptied_segment_is_copied_again(mut stage: Stage) {
+    let cluster = Rc::clone(&stage.cluster);
+    let partition = create_topic(&cluster, "t", &[vec![2, 1, 3]], &COMPACTED_SETTINGS).await.remove(0);
+    for row in 0..40 {
+        stage.write_row(&partition, row % 30, Some(row)).await;
+    }
+    // In every other run, the segments have been compacted before.
+    let is_compacted =
+        || cluster.log(1, &partition).is_some_and(|log| log.with_state(|it| it.cleaned().get() > 30));
+    assert!(
+        cluster.plan.seed.is_multiple_of(2) || cluster.within_ms(30_000, is_compacted).await,
+        "no compaction"
+    );
+    let directory = cluster.log(1, &partition).expect("a replica").directory();
+    cluster.stop(1).await;
+    let bases = cluster.segment_bases(1, &directory);
+    let path = directory.join(format!("{:020}.log", bases[bases.len() / 2]));
+    cluster.disk(1).put_file(&path, &[]).expect("a segment");
+    cluster.start(1);
+    for row in 40..100 {
+        stage.write_row(&partition, row, Some(row)).await;
+        cluster.sleep_ms(250).await;
+    }
+}
+
+/// They were served from memory, also once a later pass had forgotten which were aborted.
+pub async fn records_that_compaction_has_removed_are_not_served(mut stage: Stage) {
+    let cluster = Rc::clone(&stage.cluster);
+    let partition = create_topic(&cluster, "t", &[vec![1, 2, 3]], &COMPACTED_SETTINGS).await.remove(0);
+    let is_compacted =
+        || cluster.log(1, &partition).is_some_and(|log| log.with_state(|it| it.cleaned().get() > 2));
+    while !is_compacted() {
+        stage.write_row(&partition, 1, Some(1)).await;
+        cluster.sleep_ms(50).await;
+    }
+    let read =
+        stage.client.fetch(Route::to(1), &partition, 0, Isolation::Uncommitted).await.expect("a fetch");
+    assert!(BatchView::parse(&read.batches).expect("a batch").base_offset() > 0, "the first row is served");
 }
 
 /// It has to lead, because no other can. The others keep their records, and it copies them.

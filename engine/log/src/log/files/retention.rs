@@ -359,7 +359,7 @@ impl LogState {
             excess = excess.saturating_sub(segment.bytes());
             // Unless compaction has removed its records, another program has emptied the segment. Its deletion would make the other
             // replicas delete their copies, so it goes only with a later segment.
-            let is_emptied = matches!(reason, DeletionReason::Empty) && !self.may_be_compacted();
+            let is_emptied = matches!(reason, DeletionReason::Empty) && !self.may_have_gaps();
             gone.push((*base, reason));
             certain = if is_emptied { certain } else { gone.len() };
         }

@@ -92,7 +92,7 @@ fn base_offset_of(path: &Path) -> Option<Offset> {
 
 /// Notes that `segment` ends before `offsets`, and that the next one begins after them.
 pub(super) fn note_gap(log: &Log, segment: &ColdSegment, offsets: Range<Offset>) {
-    if offsets.is_empty() || log.state().may_be_compacted() || offsets.end - offsets.start > SEGMENT_GAP_MAX {
+    if offsets.is_empty() || log.state().may_have_gaps() || offsets.end - offsets.start > SEGMENT_GAP_MAX {
         return;
     }
     let mut gaps = log.reader.findings.gaps.borrow_mut();
@@ -102,18 +102,31 @@ pub(super) fn note_gap(log: &Log, segment: &ColdSegment, offsets: Range<Offset>)
 }
 
 impl LogState {
-    pub(crate) fn may_be_compacted(&self) -> bool {
-        self.options().compact || self.cleaned() > Offset::ZERO
+    /// Whether compaction may have left gaps between segments.
+    pub(crate) fn may_have_gaps(&self) -> bool {
+        !self.is_sealed && (self.options().compact || self.cleaned() > Offset::ZERO)
     }
 
     /// Whether the segment before `base_offset` must end there. Only compaction leaves a gap between two segments that this engine
     /// has written. A Kafka follower also rolls at the gaps that it copies.
     pub(crate) fn is_contiguous_up_to(&self, base_offset: Offset) -> bool {
-        !self.may_be_compacted() && base_offset.get() > self.epochs().exact_from()
+        !self.may_have_gaps() && base_offset.get() > self.epochs().exact_from()
     }
 }
 
 impl Log {
+    /// Records that no compaction has left a gap between two segments, and that none will. Any such gap is then a loss.
+    pub fn note_sealed(&self) {
+        self.state.borrow_mut().is_sealed = true;
+    }
+
+    /// Whether `offsets`, which lie between two segments, are lost here, and may be on another replica.
+    pub fn has_lost(&self, offsets: Range<Offset>) -> bool {
+        (1..=SEGMENT_GAP_MAX).contains(&(offsets.end - offsets.start))
+            && self.replica.has_peers()
+            && self.state().is_contiguous_up_to(offsets.end)
+    }
+
     /// After a read from `offset`: the corruption, if the read has skipped records because their segment was deleted or
     /// shortened by another program. It is logged once. A gap in a part that Kafka may have written is logged, but not returned.
     #[inline]
@@ -128,7 +141,7 @@ impl Log {
     fn gap_at(&self, offset: Offset) -> Option<Corruption> {
         let gaps = self.reader.findings.gaps.borrow();
         let (&end, gap) = gaps.range(offset.next()..).next()?;
-        if offset < gap.start || gap.content != self.files.content() || self.state().may_be_compacted() {
+        if offset < gap.start || gap.content != self.files.content() || self.state().may_have_gaps() {
             return None;
         }
         let what = format!(

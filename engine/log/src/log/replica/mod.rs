@@ -88,6 +88,11 @@ impl Log {
         self.state().epochs().latest().unwrap_or(-1)
     }
 
+    /// Sets whether the partition has other replicas. Compaction then stops at missing records, instead of hiding that they are missing.
+    pub fn set_has_peers(&self, has_peers: bool) {
+        self.replica.set_has_peers(has_peers);
+    }
+
     /// The log end offset when this process opened or created the log. None if recovery could not restore the whole log.
     pub fn end_at_open(&self) -> Option<Offset> {
         self.replica.end_at_open()

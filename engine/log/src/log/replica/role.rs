@@ -14,6 +14,8 @@ pub(crate) struct Replica {
     replicates_early: Cell<bool>,
     /// Whether the log was loaded at the startup of a cluster member and has not become leader or follower yet.
     awaits_role: Cell<bool>,
+    /// The partition has other replicas.
+    has_peers: Cell<bool>,
     end_at_open: Option<Offset>,
 }
 
@@ -28,7 +30,8 @@ impl Replica {
     pub fn new(seed: &LogSeed, leader_epoch: i32) -> Replica {
         let role = Cell::new(LogRole { leader_epoch, leads: seed.high_watermark.is_none() });
         let end_at_open = (seed.corruption.is_none() && seed.unflushed.is_none()).then_some(seed.end());
-        Replica { role, replicates_early: Cell::new(false), awaits_role: Cell::new(false), end_at_open }
+        let (replicates_early, awaits_role, has_peers) = Default::default();
+        Replica { role, replicates_early, awaits_role, has_peers, end_at_open }
     }
 
     pub fn leads(&self) -> bool {
@@ -55,6 +58,14 @@ impl Replica {
 
     pub fn allow_early_replication(&self, is_allowed: bool) {
         self.replicates_early.set(is_allowed);
+    }
+
+    pub fn has_peers(&self) -> bool {
+        self.has_peers.get()
+    }
+
+    pub fn set_has_peers(&self, has_peers: bool) {
+        self.has_peers.set(has_peers);
     }
 
     pub fn await_role(&self) {

@@ -55,6 +55,8 @@ pub struct LogState {
     producers: LogProducers,
     epochs: EpochHistory,
     history: History,
+    /// Compaction has left no gap between two segments; see [`Log::note_sealed`](super::Log::note_sealed).
+    pub(super) is_sealed: bool,
     tier: Option<Box<TieringState>>,
     /// The round in which the log had its last turn to roll; see `TailCache::admits_roll`.
     roll_round: u64,
@@ -95,6 +97,7 @@ impl LogState {
         producers.replace(ProducerState { producers: seed.producers, transactions });
         LogState {
             options: volume.options.copy_of(options),
+            is_sealed: false,
             status: seed.corruption.map_or(Status::Open, Status::Corrupt),
             offsets,
             segments,
