@@ -198,6 +198,11 @@ impl Leadership {
 
     /// Sets the brokers that are ill. `members_min` is `min.insync.replicas`, and is called only if any is a follower.
     pub(crate) fn avoid(&mut self, ill: &BTreeSet<i32>, members_min: impl FnOnce() -> usize) {
+        // A follower that has recovered counts again only once it fetches. Its connections may take longer to recover.
+        let recovered = Vec::from_iter(self.avoided.iter().copied().filter(|id| !ill.contains(id)));
+        if !recovered.is_empty() {
+            self.forget_departed(|id| !recovered.contains(&id));
+        }
         self.avoided = ill.iter().copied().filter(|id| self.followers.contains_key(id)).collect();
         self.members_min = if self.avoided.is_empty() { 0 } else { members_min() };
     }

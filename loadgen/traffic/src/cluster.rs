@@ -376,6 +376,9 @@ impl<'a> Cluster<'a> {
         topics: &[String],
         placed: &[Placed],
     ) -> Result<Vec<Option<SocketAddr>>, ClusterError> {
+        if self.brokers.is_empty() {
+            self.brokers = self.access.addresses();
+        }
         let prompt = (0..self.brokers.len()).find_map(|_| {
             self.rotation += 1;
             let next = self.brokers[self.rotation % self.brokers.len()];

@@ -101,6 +101,8 @@ pub struct ActiveController {
     work: Notify,
     /// Notified when an outbox may have something to send, and after each round.
     outbox_changed: Notify,
+    /// For each broker: notified when the link to it has been repaired.
+    relinked: RefCell<BTreeMap<i32, Notify>>,
     has_resigned: Cell<bool>,
 }
 
@@ -133,6 +135,7 @@ impl ActiveController {
             members: RefCell::default(),
             work: Notify::new(),
             outbox_changed: Notify::new(),
+            relinked: RefCell::default(),
             has_resigned: Cell::new(false),
         })
     }

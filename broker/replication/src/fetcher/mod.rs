@@ -36,10 +36,10 @@ use std::time::Duration;
 
 use thalweg_config::BrokerConfig;
 use thalweg_engine_core::id::{ByPartition, PartitionId};
-use thalweg_engine_core::reactor::sync::Semaphore;
+use thalweg_engine_core::reactor::sync::{Notify, Semaphore};
 use thalweg_metadata::Metadata;
 use thalweg_net::{Connector, Endpoint, Peer};
-use thalweg_runtime::{LogLimiter, Shard};
+use thalweg_runtime::{LogLimiter, Shard, first_of};
 
 use self::home::{Fetcher, FetcherId};
 use self::schedule::Class;
@@ -92,6 +92,17 @@ struct Leader {
     is_announcing: Cell<bool>,
     /// Limits the concurrent restarts from tiered storage.
     restarts: Semaphore,
+    /// See [`Context::reconnect`].
+    relinked: Notify,
+}
+
+impl Leader {
+    /// Gives up `exchange` when the link to the leader has been repaired.
+    async fn unless_relinked<T>(&self, exchange: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+        let mut outcome = None;
+        first_of(async { outcome = Some(exchange.await) }, self.relinked.notified()).await;
+        outcome.unwrap_or_else(|| Err(io::ErrorKind::ConnectionAborted.into()))
+    }
 }
 
 impl Context {
@@ -100,10 +111,22 @@ impl Context {
         let mut leaders = self.known.leaders.borrow_mut();
         let leader = leaders.entry(id).or_insert_with(|| {
             let (endpoint, restarts) = (RefCell::new(endpoint.clone()), Semaphore::new(REMOTE_RESTARTS_MAX));
-            Rc::new(Leader { id, endpoint, is_announcing: Cell::new(false), restarts })
+            Rc::new(Leader {
+                id,
+                endpoint,
+                is_announcing: Cell::new(false),
+                restarts,
+                relinked: Notify::new(),
+            })
         });
         leader.endpoint.replace(endpoint);
         Rc::clone(leader)
+    }
+
+    /// Replaces the connections to a leader that responds to probes again. TCP would retransmit on the old ones only after a backoff that
+    /// is as long as the outage.
+    pub(crate) fn reconnect(&self, leader: i32) {
+        self.known.leaders.borrow().get(&leader).inspect(|leader| leader.relinked.notify_all());
     }
 
     /// The role of a replica may have lacked the address of its leader, which another shard's role has had.
@@ -118,7 +141,9 @@ impl Context {
         let endpoint = leader.endpoint.borrow().clone();
         let client_id = format!("broker-{}-fetcher-{number}", self.broker_id());
         let timeout = self.config.follower.request_timeout;
-        let connected = Peer::connect(&self.io, &self.connector, &endpoint, &client_id, timeout).await;
+        let connected = leader
+            .unless_relinked(Peer::connect(&self.io, &self.connector, &endpoint, &client_id, timeout))
+            .await;
         // Look up the leader's address again: if its listener is reconfigured at runtime, no LeaderAndIsr announces that.
         if connected.is_err()
             && *leader.endpoint.borrow() == endpoint

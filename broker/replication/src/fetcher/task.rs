@@ -183,7 +183,8 @@ async fn exchange(
         request::fetch(context, &update, class, connection.allows_ahead == Some(true));
     drop(update);
     pause_if_large().await;
-    let response: FetchResponse = connection.peer.client_request(key, version, &request).await?;
+    let response: FetchResponse =
+        fetcher.leader.unless_relinked(connection.peer.client_request(key, version, &request)).await?;
     pause_if_large().await;
     match ResponseError::try_from_code(response.error_code) {
         None => (),

@@ -150,6 +150,18 @@ fn a_follower_that_still_has_deleted_records_does_not_join() {
     assert!(leader.isr_expansion(o(10)).is_some() && leader.has_deleted_below(o(4), &[], |_| true));
 }
 
+/// Its fetcher may still be stuck on a broken connection.
+#[test]
+fn a_follower_that_was_ill_is_awaited_again_only_once_it_fetches() {
+    let mut leader = leads(&[1], 10);
+    leader.record_fetch(2, o(10), o(10), at(1));
+    leader.avoid(&[2].into(), || 1);
+    leader.avoid(&[].into(), || 1);
+    assert_eq!((leader.high_watermark(o(20), at(2)), leader.isr_expansion(o(10))), (o(20), None));
+    leader.record_fetch(2, o(20), o(20), at(3));
+    assert_eq!(leader.high_watermark(o(30), at(3)), o(20));
+}
+
 #[test]
 fn a_follower_that_keeps_pace_without_ever_reaching_the_end_is_in_sync() {
     let mut leader = leads(&[1, 2], 0);

@@ -148,7 +148,9 @@ async fn judge(
 }
 
 async fn apply(replicas: Rc<ReplicaManager>, verdict: Verdict) {
-    if replicas.verdict.replace(verdict) != *replicas.verdict.borrow() {
+    let before = replicas.verdict.replace(verdict);
+    before.cut.difference(&replicas.verdict.borrow().cut).for_each(|id| replicas.fetchers.reconnect(*id));
+    if before != *replicas.verdict.borrow() {
         replicas.verdict_changes.notify_all();
     }
     let mut turns = Turns::new(&replicas.io);

@@ -8,7 +8,7 @@ use thalweg_engine_core::reactor::Task;
 use thalweg_metadata::Endpoint;
 use thalweg_net::Peer;
 use thalweg_protocol::control::{LeaderAndIsrRequest, LeaderAndIsrResponse};
-use thalweg_runtime::Turns;
+use thalweg_runtime::{Turns, first_of};
 use uuid::Uuid;
 
 use super::super::outbox::{Message, Name};
@@ -29,6 +29,12 @@ impl ActiveController {
         }
     }
 
+    /// Repeats the request to a broker that responds to probes again, on a new connection. TCP would retransmit it only after a backoff that
+    /// is as long as the outage, and the broker would go on with its old roles until then.
+    pub(crate) fn reconnect(&self, id: i32) {
+        self.relinked.borrow().get(&id).inspect(|relinked| relinked.notify_all());
+    }
+
     /// Sends the updates for one incarnation of a broker, and retries until each succeeds.
     async fn deliver(&self, id: i32, epoch: i64) {
         let mut channel: Option<Peer> = None;
@@ -39,7 +45,11 @@ impl ActiveController {
                 outbox_changed.await;
                 continue;
             };
-            match self.exchange(id, epoch, &mut channel, &message).await {
+            let relinked = self.relinked.borrow_mut().entry(id).or_default().notified();
+            let mut outcome = Err(std::io::ErrorKind::ConnectionAborted.into());
+            first_of(async { outcome = self.exchange(id, epoch, &mut channel, &message).await }, relinked)
+                .await;
+            match outcome {
                 _ if !self.is_current(id, epoch) => return,
                 Ok(true) => {
                     self.state.borrow_mut().note_success(id);
