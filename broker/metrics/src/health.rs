@@ -7,8 +7,6 @@ pub(crate) fn problems(view: &View<'_>) -> Vec<String> {
     if !view.is_serving {
         return Vec::new();
     }
-    let overdue = view.responses.iter().enumerate().filter(|(_, response)| response.is_overdue);
-    let stuck = overdue.map(|(shard, _)| format!("shard {shard} is not responding"));
     let directories = view.directories();
     let failed = directories.iter().filter_map(|(path, directory)| {
         Some(format!(
@@ -17,5 +15,11 @@ pub(crate) fn problems(view: &View<'_>) -> Vec<String> {
             cause(&view.image, directory.failure?)
         ))
     });
-    stuck.chain(failed).collect()
+    stuck_shards(view).chain(failed).collect()
+}
+
+/// The kernel can block a shard in a write to a disk that hangs. That shard then cannot report the disk.
+pub(crate) fn stuck_shards(view: &View<'_>) -> impl Iterator<Item = String> {
+    let overdue = view.responses.iter().enumerate().filter(|(_, response)| response.is_overdue);
+    overdue.map(|(shard, _)| format!("shard {shard} is not responding"))
 }

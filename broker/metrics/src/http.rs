@@ -88,10 +88,12 @@ pub(crate) fn respond_with<'a>(source: &Source, view: impl FnOnce() -> View<'a>,
             problems if problems.is_empty() => Response::text("200 OK", "ok\n"),
             problems => Response::text("503 Service Unavailable", problems.join("\n") + "\n"),
         },
-        "/readyz" if source.is_serving() => match source.not_ready() {
-            None => Response::text("200 OK", "ok\n"),
-            Some(why) => Response::text("503 Service Unavailable", why + "\n"),
-        },
+        "/readyz" if source.is_serving() => {
+            match source.not_ready().or_else(|| health::stuck_shards(&view()).next()) {
+                None => Response::text("200 OK", "ok\n"),
+                Some(why) => Response::text("503 Service Unavailable", why + "\n"),
+            }
+        }
         "/readyz" => Response::text("503 Service Unavailable", "the broker is starting or shutting down\n"),
         _ => Response::text("404 Not Found", "not found; try /, /metrics, /healthz or /readyz\n"),
     }

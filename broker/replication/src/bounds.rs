@@ -103,6 +103,9 @@ pub(crate) const SLOW_DISK_HOLD_TICKS: u32 = 30;
 /// A broker with a slow disk is impaired if its commits take this many times as long as those of the median of the others.
 pub(crate) const IMPAIRED_FACTOR: u32 = 4;
 
+/// How long a broker that is demoted for its disk lets the controller wait for a change of roles.
+pub(crate) const ROLE_WAIT_ON_SLOW_DISK: Duration = Duration::from_secs(1);
+
 /// A broker reports the peak of its commit time, up to this much. With this factor for each tick, the peak halves in two seconds.
 pub(crate) const COMMIT_PEAK_MAX: Duration = Duration::from_secs(4);
 pub(crate) const COMMIT_PEAK_DECAY: f32 = 0.966;

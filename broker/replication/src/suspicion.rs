@@ -4,9 +4,10 @@
 //!
 //! | evidence | verdict |
 //! |---|---|
-//! | Most other brokers are refused by it, or have had no response for `broker.probe.timeout.ms`. | demoted |
+//! | Most other brokers are refused by it, or have had no new report for `broker.probe.timeout.ms`. | demoted |
 //! | Its disk is slow, and its commits take several times as long as those of the others. | demoted |
-//! | It was demoted for silence or its disk a short while ago. That probation doubles each time. | demoted |
+//! | It and another broker have not reached each other for a while. It has more such links, or the higher id. | demoted, unless another is ill |
+//! | It was demoted a short while ago. That probation doubles each time. | demoted, unless another is ill |
 //! | It and this broker have not reached each other for a while. | avoided by this broker |
 //! | It is the controller, and cannot reach a broker that this one reaches. This one has no broken link. | replaced as the controller |
 //! | This broker reaches less than half of the cluster, or half of it without the controller. | in the minority, and judges nobody |
@@ -14,7 +15,7 @@
 //! A leader drops a demoted or avoided follower from the ISR, down to `min.insync.replicas`. The controller moves leadership away from a
 //! demoted broker. If most brokers seem ill, the cluster is overloaded, and only the unreachable ones are demoted.
 //!
-//! Only brokers that have sent a report are judged. Any other, such as Kafka's, would not notice that it has been replaced.
+//! Only brokers that have sent a report, to this one or another, are judged. Any other, such as Kafka's, would not notice that it has been replaced.
 //! Silence is counted in this broker's own [ticks](HEALTH_TICK), so one that was frozen or starved does not blame its peers.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,6 +34,8 @@ use crate::bounds::{
 #[serde(default)]
 pub(crate) struct HealthReport {
     pub broker: i32,
+    /// Counts its ticks. Another shard may go on sending the last report of one that the kernel has blocked in a write.
+    pub ticks: u64,
     /// The live brokers according to its metadata.
     pub live: BTreeSet<i32>,
     /// The brokers that do not respond to its probes.
@@ -42,6 +45,8 @@ pub(crate) struct HealthReport {
     pub commit_ms: u64,
     /// Its `broker.probe.timeout.ms`. It is allowed that much silence, as it is allowed its own session timeout.
     pub timeout_ms: u64,
+    /// That timeout of each broker that sends it reports.
+    pub reporters: BTreeMap<i32, u64>,
 }
 
 /// What this broker concludes.
@@ -53,7 +58,7 @@ pub struct Verdict {
     pub(crate) avoided: BTreeSet<i32>,
     /// The brokers with which this one has no connection.
     pub cut: BTreeSet<i32>,
-    /// The controller, if it has a broken link and this broker has none.
+    /// The controller, if it has a broken link and this broker has none. The broker at the other end could not even shrink its ISRs.
     pub unfit_controller: Option<i32>,
     /// This broker has a broken link to one that others may reach, so those should be the controller.
     pub is_unfit: bool,
@@ -68,6 +73,8 @@ pub struct Verdict {
 pub enum Illness {
     Unreachable,
     SlowDisk,
+    /// A coordinator there would not reach all leaders, and not all coordinators would reach a leader there.
+    Unlinked,
     /// It is healthy again, for too short a time.
     Probation,
 }
@@ -75,6 +82,7 @@ pub enum Illness {
 #[derive(Default)]
 struct Watched {
     report: Option<HealthReport>,
+    has_responded: bool,
     silent_ticks: u32,
     refusals: u32,
     /// For how many ticks the probes of one side have failed.
@@ -90,8 +98,8 @@ struct Probation {
 
 pub(crate) struct Suspicion {
     own: HealthReport,
-    /// Since when the controller has had a broken link that this broker lacks.
-    controller_unlinked_since: Option<Monotonic>,
+    /// The broken links between other brokers, each with the time since which it is broken. The lower id comes first.
+    broken_links: BTreeMap<(i32, i32), Monotonic>,
     peers: BTreeMap<i32, Watched>,
     probations: BTreeMap<i32, Probation>,
     commit_peak: Duration,
@@ -104,7 +112,7 @@ impl Suspicion {
                 timeout_ms: u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX),
                 ..HealthReport::default()
             },
-            controller_unlinked_since: None,
+            broken_links: BTreeMap::new(),
             peers: BTreeMap::new(),
             probations: BTreeMap::new(),
             commit_peak: Duration::ZERO,
@@ -122,8 +130,28 @@ impl Suspicion {
 
     /// A peer has responded, with a report unless it sends none.
     pub(crate) fn note_response(&mut self, broker: i32, report: Option<HealthReport>) {
+        // The link to a broker may have been broken since either started.
+        for (&broker, &timeout_ms) in report.iter().flat_map(|report| &report.reporters) {
+            if let Some(peer) = self.peers.get_mut(&broker).filter(|peer| !peer.has_responded) {
+                peer.report = Some(HealthReport {
+                    broker,
+                    timeout_ms,
+                    live: self.own.live.clone(),
+                    ..HealthReport::default()
+                });
+            }
+        }
         if let Some(peer) = self.peers.get_mut(&broker) {
-            *peer = Watched { report, unlinked_ticks: peer.unlinked_ticks, ..Watched::default() };
+            let ticks = |report: &Option<HealthReport>| report.as_ref().map(|report| report.ticks);
+            let is_repeated = peer.has_responded && report.is_some() && ticks(&report) == ticks(&peer.report);
+            let silent_ticks = if is_repeated { peer.silent_ticks } else { 0 };
+            *peer = Watched {
+                report,
+                has_responded: true,
+                silent_ticks,
+                unlinked_ticks: peer.unlinked_ticks,
+                ..Watched::default()
+            };
         }
     }
 
@@ -134,6 +162,7 @@ impl Suspicion {
 
     /// Lets one tick pass. The disk is this broker's slowest.
     pub(crate) fn tick(&mut self, is_disk_slow: bool, commit_time: Duration) {
+        self.own.ticks += 1;
         let unreachable = self.unreachable();
         for (id, peer) in &mut self.peers {
             let is_unlinked = unreachable.contains(id)
@@ -154,7 +183,10 @@ impl Suspicion {
     }
 
     pub(crate) fn report(&self) -> HealthReport {
-        HealthReport { unreachable: self.unreachable(), ..self.own.clone() }
+        let unreachable = self.unreachable();
+        let heard = self.reports().filter(|(id, peer, _)| peer.has_responded && !unreachable.contains(id));
+        let reporters = heard.map(|(id, _, report)| (id, report.timeout_ms)).collect();
+        HealthReport { unreachable, reporters, ..self.own.clone() }
     }
 
     fn reports(&self) -> impl Iterator<Item = (i32, &Watched, &HealthReport)> {
@@ -185,6 +217,7 @@ impl Suspicion {
             controller.is_some_and(|id| id == own.broker || self.reports().any(|(peer, ..)| peer == id));
         let is_dropped = current.iter().any(|it| it.broker != own.broker && !it.live.contains(&own.broker));
         let judged = Vec::from_iter(self.reports().map(|(id, ..)| id).chain([own.broker]));
+        let broken = self.lasting_broken_links(&current, now);
         let mut demoted = BTreeMap::new();
         for id in judged {
             let votes = current.iter().filter(|report| report.unreachable.contains(&id)).count();
@@ -192,9 +225,17 @@ impl Suspicion {
                 _ if id != own.broker && 2 * votes > brokers - 1 && !is_in_minority => {
                     Some(Illness::Unreachable)
                 }
-                is_impaired => is_impaired.then_some(Illness::SlowDisk),
+                true => Some(Illness::SlowDisk),
+                false => gives_way(id, &broken).then_some(Illness::Unlinked),
             };
             demoted.extend(self.with_probation(id, illness, now).map(|illness| (id, illness)));
+        }
+        // The ISR needs those brokers, to do without the ill one.
+        let is_ill = |illness: &Illness| matches!(illness, Illness::Unreachable | Illness::SlowDisk);
+        if demoted.values().any(is_ill) {
+            demoted.retain(|_, illness| is_ill(illness));
+        } else if !broken.is_empty() {
+            demoted.retain(|_, illness| *illness == Illness::Unlinked);
         }
         if is_in_minority || 2 * demoted.len() > brokers {
             demoted.retain(|_, illness| *illness == Illness::Unreachable);
@@ -204,18 +245,9 @@ impl Suspicion {
         let is_gone = |id: &i32| demoted.get(id) == Some(&Illness::Unreachable);
         // Beside only one other broker, nobody else could become the controller.
         let is_unfit = brokers > 2 && !cut.iter().all(is_gone);
-        // A leader that does not reach the controller can neither shrink its ISR nor be told of a successor.
-        let misses = |one: &HealthReport, other: &HealthReport| one.unreachable.contains(&other.broker);
-        let its =
-            current.iter().find(|report| Some(report.broker) == controller && report.broker != own.broker);
-        let is_unlinked = !is_unfit
-            && its.is_some_and(|its| current.iter().any(|other| misses(its, other) || misses(other, its)));
-        self.controller_unlinked_since = is_unlinked.then(|| self.controller_unlinked_since.unwrap_or(now));
-        let has_lasted = self
-            .controller_unlinked_since
-            .is_some_and(|since| now.since(since) >= HEALTH_TICK * UNLINKED_TICKS);
         Verdict {
-            unfit_controller: controller.filter(|_| has_lasted),
+            unfit_controller: controller
+                .filter(|id| !is_unfit && broken.iter().any(|link| link.contains(id))),
             is_unfit,
             demoted,
             avoided,
@@ -224,6 +256,21 @@ impl Suspicion {
             is_isolated: is_in_minority && is_obeyed,
             is_dropped,
         }
+    }
+
+    /// The links between two other brokers that both respond to this one, but have not reached each other for a while.
+    fn lasting_broken_links(&mut self, current: &[HealthReport], now: Monotonic) -> Vec<[i32; 2]> {
+        let responds = |id: &i32| *id != self.own.broker && current.iter().any(|report| report.broker == *id);
+        let missed =
+            current.iter().flat_map(|report| report.unreachable.iter().map(|id| (report.broker, *id)));
+        let links = missed
+            .filter(|(one, other)| responds(one) && responds(other))
+            .map(|(one, other)| (one.min(other), one.max(other)));
+        let since = |link| (link, self.broken_links.get(&link).copied().unwrap_or(now));
+        self.broken_links = links.map(since).collect();
+        let lasting =
+            self.broken_links.iter().filter(|(_, since)| now.since(**since) >= HEALTH_TICK * UNLINKED_TICKS);
+        lasting.map(|(link, _)| (*link).into()).collect()
     }
 
     /// A broker whose process has ended gets no probation: it has to catch up after its start anyway.
@@ -247,6 +294,12 @@ impl Suspicion {
             now.after(first.saturating_mul(2_u32.saturating_pow(probation.strikes - 1)).min(PROBATION_MAX));
         illness
     }
+}
+
+/// Whether a broker is the end of a `broken` link that is demoted.
+fn gives_way(broker: i32, broken: &[[i32; 2]]) -> bool {
+    let rank = |id: &&i32| (broken.iter().filter(|link| link.contains(id)).count(), **id);
+    broken.iter().any(|link| link.iter().max_by_key(rank) == Some(&broker))
 }
 
 impl Watched {

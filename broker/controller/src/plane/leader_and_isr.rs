@@ -34,7 +34,7 @@ pub(super) async fn handle(
         }
     }
     let changes = role_changes(&request, &options);
-    let mut outcomes = member.replicas()?.apply_all(changes).await.into_iter();
+    let mut outcomes = member.replicas()?.obey(changes).await.into_iter();
     let topics = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().zip(outcomes.by_ref()).map(|(partition, outcome)| {
             let error_code = outcome.err().map_or(0, |error| error.code());

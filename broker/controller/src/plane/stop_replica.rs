@@ -45,7 +45,7 @@ pub(super) async fn handle(
             stops.push(stop);
         }
     }
-    let mut outcomes = replicas.apply_all(stops).await.into_iter();
+    let mut outcomes = replicas.obey(stops).await.into_iter();
     let partitions = partitions.into_iter().map(|(mut place, is_here)| {
         if is_here {
             let outcome = outcomes.next().unwrap_or(Err(ResponseError::KafkaStorageError));

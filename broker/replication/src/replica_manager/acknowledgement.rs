@@ -79,7 +79,7 @@ impl ReplicaManager {
         append: impl Future<Output = T>,
     ) -> Result<T, ResponseError> {
         let give_up = || (!self.is_leader(partition)).then_some(Err(ResponseError::NotLeaderOrFollower));
-        self.own_appends.wait(&self.io, false, pin!(async { Ok(append.await) }), give_up).await
+        self.disk_waits.wait(&self.io, false, pin!(async { Ok(append.await) }), give_up).await
     }
 
     /// Waits until the ISR has replicated a batch that the broker itself has written, such as a coordinator

@@ -125,13 +125,22 @@ impl ReplicaManager {
         self.steps.borrow_mut().remove(&id);
     }
 
-    /// Reads where the cleaner or an earlier run has found corruption, because the operator may have repaired the log since.
+    /// Takes over what the cleaner has found. Reads where an earlier run has found corruption, because the operator may have repaired it.
     pub(super) async fn recall_damage(&self, id: PartitionId) {
         let Some(offset) = self.storage.standing(id).damaged_at.map(Offset::get) else { return };
         if self.damage_of(id).is_some() {
             return;
         }
         if let Some(log) = self.storage.log(id) {
+            // Once the replica has a role, only the cleaner sets the fact. It sees more than the read of one batch does.
+            if self.table.get(id).is_some() && !self.damage.borrow().contains_key(&id) {
+                let what = "compaction has found it corrupt".to_owned();
+                return self.report_corruption(
+                    id,
+                    offset,
+                    &Corruption::of_file(log.directory().to_path_buf(), what),
+                );
+            }
             match read_batch(&log, offset).await.and_then(|_| self.check_nothing_skipped(&log, offset)) {
                 Ok(()) | Err(ReadError::OutOfRange { .. }) => (),
                 Err(ReadError::Corrupt(corruption)) => {

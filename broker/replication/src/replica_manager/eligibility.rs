@@ -25,7 +25,6 @@ use crate::electability::Electability;
 use crate::leadership::Assignment;
 use crate::replica::{NO_LEADER, Replica};
 use crate::report::Trust;
-use crate::suspicion::Illness;
 
 /// Why a replica does not take its role.
 pub(super) enum OfflineReason {
@@ -186,7 +185,7 @@ fn is_too_slow(replicas: &ReplicaManager, id: PartitionId, assignment: &Assignme
     let own = replicas.broker_id();
     let would_wait =
         |replica: Rc<Replica>| replica.is_locked() && replica.leader_epoch() != assignment.leader_epoch;
-    replicas.verdict.borrow().demoted.get(&own) == Some(&Illness::SlowDisk)
+    replicas.is_demoted_for_disk()
         && (seat.is_spare || seat.is_outside)
         && (assignment.leader == own
             || replicas.offline.borrow().contains_key(&id)
@@ -396,7 +395,10 @@ impl fmt::Display for OfflineReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             OfflineReason::DirectoryFailed(cause) => write!(f, "its log directory has failed: {cause}"),
-            OfflineReason::MustCopy(cause) => write!(f, "{cause}. It is copied again from the leader"),
+            OfflineReason::MustCopy(cause) => write!(
+                f,
+                "{cause}. It is copied again once another replica leads. If none does, see \"Damaged replicas\" in docs/cluster.md"
+            ),
             OfflineReason::Trimmed => write!(
                 f,
                 "its first segments are missing. If another replica has those records, it is copied again from the leader"

@@ -55,6 +55,10 @@ impl ReplicaManager {
         self.verdict.borrow().clone()
     }
 
+    pub(super) fn is_demoted_for_disk(&self) -> bool {
+        self.verdict.borrow().demoted.get(&self.broker_id()) == Some(&Illness::SlowDisk)
+    }
+
     /// Resolves when the [`verdict`](Self::verdict) has changed since this call.
     pub fn verdict_changed(&self) -> Notified {
         self.verdict_changes.notified()
@@ -165,6 +169,7 @@ fn log_changes(before: &Verdict, now: &Verdict, own: i32) {
         let why = match now.demoted.get(id) {
             Some(Illness::SlowDisk) => "has a disk that is much slower than the others",
             Some(Illness::Unreachable) => "does not respond to the other brokers",
+            Some(Illness::Unlinked) => "and another broker do not reach each other",
             Some(Illness::Probation) => "has failed a short while ago",
             None => "and this broker do not reach each other",
         };
@@ -176,7 +181,7 @@ fn log_changes(before: &Verdict, now: &Verdict, own: i32) {
     for id in before.avoided.difference(&now.avoided) {
         tracing::info!("Broker {id} is no longer kept out of the ISR.");
     }
-    if now.demoted.contains_key(&own) && !before.demoted.contains_key(&own) {
+    if now.demoted.get(&own) == Some(&Illness::SlowDisk) && !before.demoted.contains_key(&own) {
         tracing::warn!(
             event = "broker_demoted",
             "This broker's disk is much slower than those of the other brokers, so they take over its partitions. It rejoins the ISR \

@@ -94,8 +94,8 @@ pub struct ReplicaManager {
     verdict_changes: Notify,
     /// See [`defers_unclean_election`](Self::defers_unclean_election).
     deferred_elections: RefCell<HashSet<PartitionId>>,
-    /// See [`while_leading`](Self::while_leading).
-    own_appends: SlowWaits,
+    /// The waits that a disk which hangs must not prolong.
+    disk_waits: SlowWaits,
     /// The corruption that reads have found in logs. An entry outlasts a StopReplica that keeps the log.
     damage: RefCell<ByPartition<Damage>>,
 }
@@ -154,7 +154,7 @@ impl ReplicaManager {
             verdict: RefCell::default(),
             verdict_changes: Notify::new(),
             deferred_elections: RefCell::default(),
-            own_appends: SlowWaits::default(),
+            disk_waits: SlowWaits::default(),
             damage: RefCell::default(),
         })
     }

@@ -76,15 +76,47 @@ fn a_broker_that_only_reaches_out_learns_from_the_reports_that_it_is_isolated() 
 }
 
 #[test]
-fn one_broken_link_moves_no_leader_and_its_ends_stop_waiting_for_each_other() {
+fn of_a_broken_link_one_end_is_demoted_and_both_stop_waiting_for_each_other() {
     let mut cluster = Cluster::of(3);
     cluster.cut(2, &[3]);
     cluster.run(40);
-    assert!((1..=3).all(|id| cluster.demoted(id).is_empty()) && cluster.isolated().is_empty());
-    assert_eq!(
-        [1, 2, 3].map(|id| Vec::from_iter(cluster.verdicts[&id].avoided.clone())),
-        [vec![], vec![3], vec![2]]
-    );
+    assert_eq!((cluster.demoted(1), cluster.isolated()), (vec![(3, Illness::Unlinked)], vec![]));
+    assert_eq!([1, 2, 3].map(|id| Vec::from_iter(cluster.verdicts[&id].avoided.clone())), [[3], [3], [2]]);
+}
+
+#[test]
+fn a_link_that_has_never_worked_counts_as_broken() {
+    let mut cluster = Cluster::of(3);
+    for (id, other) in [(1, 2), (2, 1)] {
+        cluster.brokers.get_mut(&id).unwrap().peers.insert(other, Watched::default());
+    }
+    cluster.cut(1, &[2]);
+    cluster.run(40);
+    assert_eq!(cluster.verdicts[&3].unfit_controller, Some(1));
+}
+
+#[test]
+fn a_broker_that_repeats_its_last_report_is_silent() {
+    let mut cluster = Cluster::of(3);
+    let last = cluster.brokers.remove(&3).unwrap().report();
+    for _ in 0..18 {
+        cluster.brokers.values_mut().for_each(|broker| broker.note_response(3, Some(last.clone())));
+        cluster.run(1);
+    }
+    assert_eq!(cluster.demoted(1), [(3, Unreachable)]);
+}
+
+#[test]
+fn a_probation_ends_while_another_broker_is_ill() {
+    let mut cluster = Cluster::of(3);
+    cluster.commit_ms.insert(3, 1_000);
+    cluster.run(5);
+    cluster.commit_ms.clear();
+    cluster.run(5);
+    assert_eq!(cluster.demoted(1), [(3, Probation)]);
+    cluster.commit_ms.insert(2, 5_000);
+    cluster.run(5);
+    assert_eq!(cluster.demoted(1), [(2, SlowDisk)]);
 }
 
 #[test]

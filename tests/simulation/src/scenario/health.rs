@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
 use thalweg_engine_sim::Fault;
-use thalweg_metadata::OFFSETS_TOPIC;
+use thalweg_metadata::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 
 use super::Stage;
 use crate::client::{Acks, Batch, Client};
@@ -116,6 +116,69 @@ pub async fn a_leader_that_does_not_reach_the_controller_gets_another(mut stage:
     stage.takes_writes_within(&partition, 6_000).await;
     stage.unblock(1, 3);
     stage.unblock(3, 1);
+}
+
+pub async fn a_broker_that_starts_without_a_link_to_the_controller_gets_its_roles(mut stage: Stage) {
+    let (partition, cluster) = (stage.probed_partition(&[1]).await, Rc::clone(&stage.cluster));
+    cluster.stop(1).await;
+    stage.block(1, 3);
+    stage.block(3, 1);
+    cluster.start(1);
+    stage.takes_writes_within(&partition, 12_000).await;
+    stage.unblock(1, 3);
+    stage.unblock(3, 1);
+}
+
+/// The coordinator, broker 2, has to get its marker to the leader.
+pub async fn a_broken_link_between_two_brokers_stops_no_transaction(mut stage: Stage) {
+    let partition = stage.probed_partition(&[1, 2, 3]).await;
+    let state = stage.replicate_coordinator(TRANSACTIONS_TOPIC, "p").await;
+    eventually(&mut stage.client, "a reassignment", async |client| {
+        client.reassign(&state, Some(&[2, 1, 3])).await
+    })
+    .await;
+    eventually(&mut stage.client, "an election", async |client| client.elect_preferred_leaders().await).await;
+    stage.wait_for_leader(&state, 2).await;
+    let producer = stage.transactional_producer().await;
+    eventually(&mut stage.client, "a transaction", async |client| {
+        client.add_to_transaction(&producer, &partition).await
+    })
+    .await;
+    stage.block(1, 2);
+    stage.block(2, 1);
+    // This first aborts the open transaction.
+    stage.transactional_producer().await;
+    stage.unblock(1, 2);
+    stage.unblock(2, 1);
+}
+
+pub async fn a_disk_that_hangs_holds_up_no_deletion_and_no_metadata(mut stage: Stage) {
+    let (partition, cluster) = (stage.probed_partition(&[2, 1, 3]).await, Rc::clone(&stage.cluster));
+    stage.client.create_topic("gone", &[vec![2, 1]], &[]).await.expect("a creation");
+    cluster.sleep_ms(500).await;
+    let hang = cluster.disk(1).inject(stall_ms(20_000));
+    stage.start_write(&partition);
+    stage.wait_for_isr(&partition, &[2, 3]).await;
+    let began = cluster.now();
+    let _may_time_out = stage.client.create_topic("alone", &[vec![1]], &[]).await;
+    let _may_time_out = stage.client.delete_topic("gone").await;
+    eventually(&mut stage.client, "a creation", async |client| {
+        client.create_topic("gone", &[vec![2, 3]], &[]).await
+    })
+    .await;
+    let is_current = async |client: &mut Client| {
+        let known = client.metadata(1, "gone").await?;
+        let replicas = known.topics[0].partitions.first().map(|partition| partition.replica_nodes.clone());
+        if replicas == Some(vec![2.into(), 3.into()]) {
+            Ok(())
+        } else {
+            Err(ResponseError::UnknownTopicOrPartition)
+        }
+    };
+    eventually(&mut stage.client, "current metadata", is_current).await;
+    assert!(cluster.now().since(began) < Duration::from_secs(12), "they wait for the disk");
+    cluster.disk(1).remove_fault(hang);
+    cluster.history.borrow_mut().topics.extend(["alone", "gone"].map(|topic| (topic.to_owned(), true)));
 }
 
 pub async fn a_coordinator_whose_disk_hangs_releases_its_commits(mut stage: Stage) {
