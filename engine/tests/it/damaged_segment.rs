@@ -186,15 +186,21 @@ fn a_deleted_or_shortened_segment_is_reported_unless_compaction_or_kafka_may_hav
         |image| image.get_mut(&segment(PER_SEGMENT)).unwrap().truncate(10 * batch(0).len()),
     ];
     let cases = [
-        (Stop::Clean, false, true),
-        (Stop::Killed, false, true),
-        (Stop::Clean, true, false),
-        (Stop::KafkaClean, false, false),
+        (Stop::Clean, false, false, true),
+        (Stop::Killed, false, false, true),
+        (Stop::Clean, true, false, true),
+        (Stop::Clean, true, true, false),
+        (Stop::KafkaClean, false, false, false),
     ];
-    for (change, (stop, compact, is_reported)) in
+    for (change, (stop, compact, has_older_cleaner_run, is_reported)) in
         changes.into_iter().flat_map(|change| cases.map(|case| (change, case)))
     {
         let mut image = stopped(stop);
+        if has_older_cleaner_run {
+            let replica = start_on(&image, options());
+            replica.log.note_cleaned(Offset::new(2 * PER_SEGMENT));
+            image = stop.image_of(replica);
+        }
         change(&mut image);
         let (replica, offset) = (start_on(&image, LogOptions { compact, ..options() }), PER_SEGMENT + 10);
         assert_eq!(read(&replica, offset).unwrap(), batch(2 * PER_SEGMENT));
