@@ -183,9 +183,8 @@ impl ReplicaManager {
                 return outcome;
             }
             if self.is_replaced(replica) {
-                // A leader that is only isolated may go on leading, and the batch is then committed after all.
-                let is_certain = self.verdict.borrow().is_dropped
-                    || self.membership().is_some_and(|it| it.fenced_by().is_some());
+                // Unless it has seen a later epoch, the broker may go on leading, and the batch is then committed after all.
+                let is_certain = self.membership().is_some_and(|it| it.fenced_by().is_some());
                 return Err(if is_certain {
                     ResponseError::NotLeaderOrFollower
                 } else {

@@ -94,6 +94,8 @@ pub struct ReplicaManager {
     verdict_changes: Notify,
     /// See [`defers_unclean_election`](Self::defers_unclean_election).
     deferred_elections: RefCell<HashSet<PartitionId>>,
+    /// The replicas whose roles wait for the disk, although the controller has had its response. They may have no log yet.
+    deferred_roles: RefCell<Vec<(PartitionId, TopicPartition)>>,
     /// The waits that a disk which hangs must not prolong.
     disk_waits: SlowWaits,
     /// The corruption that reads have found in logs. An entry outlasts a StopReplica that keeps the log.
@@ -154,6 +156,7 @@ impl ReplicaManager {
             verdict: RefCell::default(),
             verdict_changes: Notify::new(),
             deferred_elections: RefCell::default(),
+            deferred_roles: RefCell::default(),
             disk_waits: SlowWaits::default(),
             damage: RefCell::default(),
         })

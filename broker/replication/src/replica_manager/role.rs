@@ -110,6 +110,8 @@ impl ReplicaManager {
         } else {
             Err(ResponseError::KafkaStorageError)
         };
+        let assigned =
+            if let RoleChange::Assign(role) = &change { Some((role.id, role.name.clone())) } else { None };
         let replicas = Rc::clone(self);
         let mut work = Box::pin(async move { Some(replicas.apply(change).await) });
         let is_due = || deadline.is_some_and(|at| at <= self.io.cached_now()) && self.is_demoted_for_disk();
@@ -118,9 +120,14 @@ impl ReplicaManager {
         {
             return outcome;
         }
+        self.deferred_roles.borrow_mut().extend(assigned.clone());
         let replicas = Rc::clone(self);
         let finish = async move {
             work.await;
+            let mut deferred = replicas.deferred_roles.borrow_mut();
+            if let Some(at) = deferred.iter().position(|one| Some(one) == assigned.as_ref()) {
+                deferred.swap_remove(at);
+            }
             replicas.has_eligibility_changed.set(true);
         };
         self.io.spawn("deferred role", finish).detach();
@@ -169,6 +176,8 @@ impl ReplicaManager {
                 let closed = unremoved.iter().map(|(name, id)| (name, *id, true));
                 let unreachable = there.unreachable.borrow();
                 let offline = offline.chain(unreachable.iter().map(|(id, name)| (name, *id, false)));
+                let deferred = there.deferred_roles.borrow();
+                let offline = offline.chain(deferred.iter().map(|(id, name)| (name, *id, false)));
                 let all = offline.chain(closed).chain(logs.iter().map(|log| (log.name(), log.id(), true)));
                 let wanted = all.filter(|(name, ..)| topics.contains(&name.topic));
                 wanted.map(|(name, id, has_log)| (has_log, name.clone(), id)).collect::<Vec<_>>()

@@ -161,7 +161,9 @@ pub async fn a_disk_that_hangs_holds_up_no_deletion_and_no_metadata(mut stage: S
     stage.wait_for_isr(&partition, &[2, 3]).await;
     let began = cluster.now();
     let _may_time_out = stage.client.create_topic("alone", &[vec![1]], &[]).await;
-    let _may_time_out = stage.client.delete_topic("gone").await;
+    for topic in ["alone", "gone"] {
+        let _may_time_out = stage.client.delete_topic(topic).await;
+    }
     eventually(&mut stage.client, "a creation", async |client| {
         client.create_topic("gone", &[vec![2, 3]], &[]).await
     })
@@ -176,9 +178,9 @@ pub async fn a_disk_that_hangs_holds_up_no_deletion_and_no_metadata(mut stage: S
         }
     };
     eventually(&mut stage.client, "current metadata", is_current).await;
-    assert!(cluster.now().since(began) < Duration::from_secs(12), "they wait for the disk");
+    assert!(cluster.now().since(began) < Duration::from_secs(15), "they wait for the disk");
     cluster.disk(1).remove_fault(hang);
-    cluster.history.borrow_mut().topics.extend(["alone", "gone"].map(|topic| (topic.to_owned(), true)));
+    cluster.history.borrow_mut().topics.extend([("alone".to_owned(), false), ("gone".to_owned(), true)]);
 }
 
 pub async fn a_coordinator_whose_disk_hangs_releases_its_commits(mut stage: Stage) {
