@@ -135,6 +135,10 @@ pub const CLOSE_THREADS_MAX: usize = 4;
 /// Threads that list directories, per shard and log directory. All shards share as many per directory to look up its free space.
 pub const QUERY_THREADS_MAX: usize = 4;
 
+/// A direct transfer starts on the shard's own thread only if another one has begun and ended within this time. It spans a few commits
+/// of a cloud volume.
+pub const INLINE_TRANSFER_WINDOW: Duration = Duration::from_millis(10);
+
 /// A ring that could not start a kernel worker tries again after this long.
 pub const RING_WORKER_RETRY: Duration = Duration::from_secs(1);
 

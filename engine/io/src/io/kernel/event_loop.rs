@@ -15,6 +15,7 @@ use super::blocking::{self, monotonic};
 use super::busy_poll::BusyPoll;
 use super::contention::SchedulingMode;
 use super::doorbell::EventDoorbell;
+use super::file_call::keep_access_time;
 use super::isolation::{Class, Isolation};
 use super::offload::Offload;
 use super::scheduling::Scheduling;
@@ -139,6 +140,9 @@ impl<B: Backend> EventLoop<B> {
         }
         self.offload.reap(completions);
         for completion in &completions[before..] {
+            if let Ok(Outcome::File(opened)) = completion.result {
+                keep_access_time(opened);
+            }
             self.isolation.finish(completion);
             self.buffered_write.take_if(|(id, _)| *id == completion.id);
         }

@@ -11,6 +11,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use nix::errno::Errno;
+use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::libc::{self, c_int, c_long, off_t};
 
 use super::blocking::uninterrupted;
@@ -43,6 +44,14 @@ pub(in crate::io) fn open_flags(mode: OpenMode, direct: bool) -> c_int {
 /// Whether an open failed because the file system lacks O_DIRECT. The probe at startup has already warned of that.
 pub(in crate::io) fn refuses_direct(error: &io::Error) -> bool {
     error.raw_os_error() == Some(libc::EINVAL)
+}
+
+/// Keeps reads from updating the file's access time. That is a change in the file system's journal, for which sendfile and inline reads
+/// would block the shard while the disk hangs. As a flag of open(2), O_NOATIME would fail the open of another user's file.
+pub(super) fn keep_access_time(file: FileId) {
+    let file = borrowed(file);
+    let add = |flags| fcntl(&*file, FcntlArg::F_SETFL(OFlag::from_bits_retain(flags) | OFlag::O_NOATIME));
+    let _unless_owned_by_another_user = fcntl(&*file, FcntlArg::F_GETFL).and_then(add);
 }
 
 pub(in crate::io) fn allocate_mode(extend: bool) -> c_int {

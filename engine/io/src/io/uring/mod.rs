@@ -4,6 +4,7 @@
 //! until the kernel has finished. It registers no buffers. An entry that ends with EAGAIN or EINTR is
 //! [retried](Retry).
 
+mod inline;
 mod ring;
 mod slot;
 #[cfg(test)]
@@ -18,6 +19,7 @@ use io_uring::types::Fd;
 use io_uring::{opcode, squeue};
 use nix::libc;
 
+use self::inline::InlineTransfers;
 pub(super) use self::ring::RingMode;
 use self::ring::{Finished, Ring, RingSleeper};
 use self::slot::{InFlight, Retry, Slot, Step};
@@ -61,6 +63,7 @@ pub struct Uring {
     rings: Box<u64>,
     ring_truncates: bool,
     first_workers: [FirstWorker; 2],
+    inline: InlineTransfers,
 }
 
 impl Uring {
@@ -94,7 +97,17 @@ impl Uring {
     }
 
     fn start_new(&mut self, id: OpId, (in_flight, entry): (InFlight, squeue::Entry), retry: Retry) {
-        self.start(Slot { id, in_flight, retry, is_cancelled: false }, entry);
+        self.start(Slot { id, in_flight, retry, is_cancelled: false, began: None }, entry);
+    }
+
+    fn start_direct(&mut self, ready: Ready, (in_flight, entry): (InFlight, squeue::Entry)) {
+        let (id, now) = (ready.id, blocking::monotonic());
+        let entry =
+            if self.inline.allows(ready.directory, now) { entry } else { entry.flags(squeue::Flags::ASYNC) };
+        self.start(
+            Slot { id, in_flight, retry: Retry::OnThread(ready), is_cancelled: false, began: Some(now) },
+            entry,
+        );
     }
 
     fn start_on_socket(&mut self, id: OpId, described: (InFlight, squeue::Entry)) {
@@ -182,6 +195,9 @@ impl Uring {
             let entry = entry.clone();
             return self.start(slot, entry);
         }
+        if let (Some(began), Retry::OnThread(ready), 1..) = (slot.began, &slot.retry, finished.result) {
+            self.inline.note_end(ready.directory, began);
+        }
         self.close_own(&slot.in_flight, finished.result);
         match (slot.in_flight.finish(finished.result, &mut self.spare_messages), slot.retry) {
             (_, Retry::OnThread(ready)) if is_transient => self.returned.push(ready),
@@ -221,6 +237,7 @@ impl Backend for Uring {
             rings: Box::new(0),
             ring_truncates: capabilities.ring_truncates,
             first_workers: Default::default(),
+            inline: InlineTransfers::default(),
         })
     }
 
@@ -272,6 +289,7 @@ impl Backend for Uring {
         match Uring::describe(&mut ready) {
             // Even a close that fails has released its descriptor (close(2)).
             Ok(described) if ready.class == Class::Close => self.start_new(id, described, Retry::Never),
+            Ok(described) if InlineTransfers::is_direct(&ready) => self.start_direct(ready, described),
             Ok(described) => self.start_new(id, described, Retry::OnThread(ready)),
             Err(error) => self.end_at_once(id, Err(error)),
         }

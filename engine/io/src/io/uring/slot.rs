@@ -21,7 +21,7 @@ use crate::io::kernel::file_call::{
 };
 use crate::io::kernel::isolation::Ready;
 use crate::io::kernel::message::{Message, Peer, send_flags};
-use crate::io::{AlignedBuf, Buffer, FileId, OpId, OpenMode, Outcome, RecordType, SocketId};
+use crate::io::{AlignedBuf, Buffer, FileId, Monotonic, OpId, OpenMode, Outcome, RecordType, SocketId};
 
 const HERE: Fd = Fd(libc::AT_FDCWD);
 /// Wait for the socket before the first try (linux/io_uring.h, Linux 5.19).
@@ -35,6 +35,8 @@ pub(super) struct Slot {
     /// A cancelled operation is not retried. The reactor cancels a socket's operations before it closes the
     /// socket, so no retry meets a reused descriptor.
     pub is_cancelled: bool,
+    /// When a direct transfer was submitted.
+    pub began: Option<Monotonic>,
 }
 
 /// What follows if an entry ends with EAGAIN or EINTR. Both mean that it has had no effect that a retry would

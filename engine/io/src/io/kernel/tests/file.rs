@@ -24,6 +24,7 @@ on_both_drivers!(
     a_durable_write_of_two_parts_lands_beyond_4_gib,
     a_file_is_closed_only_after_its_operations,
     a_dropped_driver_leaves_no_file_open,
+    a_read_leaves_the_access_time_alone,
     blocked_opens_delay_neither_other_directories_nor_writes_in_the_same_one,
 );
 
@@ -31,6 +32,23 @@ fn pages(fill: u8, count: usize) -> Bytes {
     let mut buf = AlignedBuf::zeroed(count * PAGE_BYTES);
     buf.fill(fill);
     buf.freeze()
+}
+
+fn a_read_leaves_the_access_time_alone<B: Backend>() {
+    let (dir, io) = (tempfile::tempdir().unwrap(), reactor::<B>());
+    let path = dir.path().join("a");
+    std::fs::write(&path, pages(1, 1)).unwrap();
+    let long_ago = std::time::UNIX_EPOCH;
+    std::fs::File::open(&path).unwrap().set_times(std::fs::FileTimes::new().set_accessed(long_ago)).unwrap();
+    let work = async {
+        for mode in [OpenMode::Buffered, OpenMode::Direct] {
+            let file = io.open(&path, mode).await.unwrap();
+            let (count, _) = file.read_at(AlignedBuf::zeroed(PAGE_BYTES), PAGE_BYTES, 0).await;
+            assert_eq!(count.unwrap(), PAGE_BYTES);
+        }
+    };
+    io.block_on(work).unwrap();
+    assert_eq!(std::fs::metadata(&path).unwrap().accessed().unwrap(), long_ago);
 }
 
 fn the_cpu_is_yielded_a_few_times_to_a_buffered_write_in_flight<B: Backend>() {
