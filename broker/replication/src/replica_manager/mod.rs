@@ -11,6 +11,7 @@ mod isr;
 mod lookup;
 mod metadata_role;
 mod role;
+mod role_batch;
 mod standing;
 mod status;
 mod stray;
