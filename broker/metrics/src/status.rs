@@ -44,7 +44,7 @@ pub(crate) fn write(view: &View<'_>) -> String {
         "broker": broker(view),
         "healthy": faults.iter().all(|(_, problems)| problems.is_empty()),
         "state": states().next().map_or("healthy", |(state, _)| *state),
-        "ready": view.is_serving && view.source.not_ready().is_none(),
+        "has_current_metadata": view.is_serving && view.source.shards.iter().all(|shard| shard.not_ready().is_none()),
         "complaints": Vec::from_iter(states().flat_map(|(_, problems)| problems)),
         "refused_writes": refusals.json(&view.image),
         "cluster": cluster.as_ref().map(Cluster::json),

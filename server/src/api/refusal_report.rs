@@ -57,7 +57,7 @@ fn explain(error: ResponseError) -> &'static str {
         ResponseError::InvalidRequiredAcks => "acks must be 0, 1 or all",
         ResponseError::KafkaStorageError => "the partition or its log directory is offline",
         ResponseError::RequestTimedOut => {
-            "the in-sync replicas did not fetch the records within the request's timeout"
+            "the records did not reach this broker's disk, or another in-sync replica, within the request's timeout"
         }
         ResponseError::NotEnoughReplicasAfterAppend => {
             "the ISR fell below min.insync.replicas after the append"

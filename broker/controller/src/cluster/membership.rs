@@ -198,7 +198,7 @@ impl Cluster {
         match depose(&self.zk, controller).await {
             Ok(true) => tracing::warn!(
                 event = "controller_deposed",
-                "The controller, broker {controller}, does not respond to one or more of the other brokers. They elect a new one."
+                "The controller, broker {controller}, does not respond to one or more of the other brokers, or its disk blocks it. They elect a new one."
             ),
             Ok(false) => (),
             Err(error) => tracing::debug!("Failed to end the term of controller {controller}: {error}"),

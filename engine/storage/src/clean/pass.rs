@@ -30,7 +30,9 @@ pub(crate) enum CleanError {
     #[error(transparent)]
     Read(#[from] ReadError),
     /// The log has a corrupt segment, and is not compacted again until a restart.
-    #[error("{0}. The log is not compacted until the segment is repaired and the broker is restarted")]
+    #[error(
+        "{0}. The log is not compacted until it has been copied again from another replica. Without one, repair the segment and restart the broker"
+    )]
     Uncleanable(Corruption),
     #[error("the compacted segment at offset {base_offset} would exceed the maximum segment size")]
     TooLarge { base_offset: Offset },
