@@ -26,6 +26,12 @@ pub(crate) const LOAD_READ_BYTES: usize = 1 << 20;
 
 const _: () = assert!(BATCH_BYTES <= LOAD_READ_BYTES);
 
+/// How often a request to another broker checks whether that one has been replaced.
+pub(crate) const REPLACEMENT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How often a waiting JoinGroup or SyncGroup checks whether this broker is cut off from its cluster.
+pub(crate) const CUT_OFF_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The first backoff after a failed read or marker. It doubles up to [`LOAD_BACKOFF_MAX`] or [`MARKER_BACKOFF_MAX`]. A write that
 /// the disk refuses fails after this time.
 pub(crate) const RETRY_BACKOFF_MIN: Duration = Duration::from_millis(100);

@@ -62,6 +62,7 @@ async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<R
                 }
             }
         }
+        None if services.transactions.is_cut_off() => return Err(RequestError::CutOff),
         None => match services.control_plane.next_producer_id().await {
             Ok(id) => {
                 InitProducerIdResponse::default().with_producer_id(ProducerId(id)).with_producer_epoch(0)

@@ -66,7 +66,7 @@ pub struct ShardServices {
     pub(crate) metadata: Arc<Metadata>,
     #[cfg(test)]
     pub(crate) connector: Arc<Connector>,
-    pub(crate) metrics: Arc<ShardMetrics>,
+    pub metrics: Arc<ShardMetrics>,
     #[cfg(test)]
     pub(crate) budget: Arc<MemoryBudget>,
     pub(crate) control_plane: Rc<dyn ControlPlane>,

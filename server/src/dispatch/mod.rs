@@ -168,14 +168,36 @@ pub(crate) fn needs_metadata(api: &Api) -> bool {
     INDEPENDENT.iter().all(|independent| independent.key != api.key)
 }
 
-/// Whether a broker that is cut off can refuse a request partition by partition. For any other it closes the connection, which makes every
-/// client turn to another broker.
+/// Whether a broker that is cut off refuses a request with an error that sends the client to another leader or coordinator. Some clients
+/// keep their coordinator until they get one. For any other request it closes the connection, and the client turns to another broker.
 fn checks_leadership(api: &Api) -> bool {
     let apis = [
         &api::k00_produce::API,
         &api::k01_fetch::API,
         &api::k02_list_offsets::API,
+        &api::k08_offset_commit::API,
+        &api::k09_offset_fetch::API,
+        &api::k11_join_group::API,
+        &api::k12_heartbeat::API,
+        &api::k13_leave_group::API,
+        &api::k14_sync_group::API,
+        &api::k15_describe_groups::API,
+        &api::k22_init_producer_id::API,
         &api::k23_offset_for_leader_epoch::API,
+        &api::k24_add_partitions_to_txn::API,
+        &api::k25_add_offsets_to_txn::API,
+        &api::k26_end_txn::API,
+        &api::k28_txn_offset_commit::API,
+        &api::k42_delete_groups::API,
+        &api::k47_offset_delete::API,
+        &api::k65_describe_transactions::API,
+        &api::k68_consumer_group_heartbeat::API,
+        &api::k69_consumer_group_describe::API,
+        &api::k76_share_group_heartbeat::API,
+        &api::k77_share_group_describe::API,
+        &api::k90_describe_share_group_offsets::API,
+        &api::k91_alter_share_group_offsets::API,
+        &api::k92_delete_share_group_offsets::API,
     ];
     apis.iter().any(|checking| checking.key == api.key)
 }

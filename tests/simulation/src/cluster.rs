@@ -378,6 +378,12 @@ impl Cluster {
         shards.iter().map(|shard| shard.storage.volumes().len()).min()
     }
 
+    /// Whether a broker runs, and `/readyz` has no complaint about its contact with the cluster.
+    pub fn is_ready(&self, id: i32) -> bool {
+        let shards = self.machine(id).borrow().process.as_ref().map(BrokerProcess::shards);
+        shards.is_some_and(|shards| shards.iter().all(|shard| shard.metrics.not_ready().is_none()))
+    }
+
     pub fn log(&self, id: i32, partition: &Partition) -> Option<Rc<Log>> {
         self.logs(id).into_iter().find(|log| log.name() == partition)
     }

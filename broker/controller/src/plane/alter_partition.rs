@@ -11,12 +11,12 @@ use thalweg_metadata::{IsrOutcome, IsrProposal};
 use thalweg_protocol::control::{
     AlterPartitionRequest, AlterPartitionResponse, AlteredPartition, PartitionAlteration, TopicAlteration,
 };
-use thalweg_runtime::{CONTROLLER_SHARD, detached_call_on, first_of};
+use thalweg_runtime::{CONTROLLER_SHARD, detached_call_on};
 
 use super::fencing::broker_epoch_on;
 use super::member::ClusterMember;
-use super::to_controller::{ControllerChannel, NO_ERROR};
-use crate::bounds::{CONTROLLER_BACKOFF, CONTROLLER_CHANGE_CHECK_INTERVAL, PARTITIONS_PER_BATCH_MAX};
+use super::to_controller::{ControllerChannel, NO_ERROR, unless_replaced};
+use crate::bounds::{CONTROLLER_BACKOFF, PARTITIONS_PER_BATCH_MAX};
 
 /// The ISR proposals that are waiting to be sent. Lives on the controller shard.
 #[derive(Default)]
@@ -85,16 +85,7 @@ async fn send(
     queued: &BTreeMap<TopicPartition, QueuedProposal>,
 ) -> std::io::Result<AlterPartitionResponse> {
     let request = request(member.metadata.image().broker.id, broker_epoch_on(member), queued);
-    let (addressed, mut response) = (member.metadata.image().controller(), None);
-    // A controller that is frozen or cut off would hold the request for its whole timeout.
-    let replaced = async {
-        while member.metadata.image().controller() == addressed {
-            member.io.sleep(CONTROLLER_CHANGE_CHECK_INTERVAL).await;
-        }
-    };
-    let exchange = async { controller.peer(member).await?.request(&request).await };
-    first_of(async { response = Some(exchange.await) }, replaced).await;
-    response.unwrap_or_else(|| Err(std::io::Error::other("another controller has been elected")))
+    unless_replaced(member, async { controller.peer(member).await?.request(&request).await }).await
 }
 
 /// The request for the first batch of `queued`.

@@ -17,13 +17,14 @@ use thalweg_lifecycle::take_producer_ids;
 use thalweg_metadata::{Creation, CreationError, CreationFault, TopicSpec};
 use thalweg_net::Peer;
 use thalweg_protocol::control::ControlledShutdownRequest;
+use thalweg_runtime::abandon_if;
 
 use super::fencing::broker_epoch_on;
 use super::member::ClusterMember;
 use super::outage::abandon_if_down;
 use crate::bounds::{
     CLIENT_WAIT_MAX, CONTROLLED_SHUTDOWN_ATTEMPTS, CONTROLLED_SHUTDOWN_BACKOFF, CONTROLLER_BACKOFF,
-    CONTROLLER_REQUEST_TIMEOUT,
+    CONTROLLER_CHANGE_CHECK_INTERVAL, CONTROLLER_REQUEST_TIMEOUT,
 };
 
 /// The error code of a successful response.
@@ -59,6 +60,18 @@ impl ControllerChannel {
     }
 }
 
+/// The result of an `exchange` with the controller, unless another one is elected first. One that is frozen or cut off would hold the
+/// request for its whole timeout.
+pub(super) async fn unless_replaced<T>(
+    member: &ClusterMember,
+    exchange: impl Future<Output = io::Result<T>>,
+) -> io::Result<T> {
+    let addressed = member.metadata.image().controller();
+    let is_replaced = || member.metadata.image().controller() != addressed;
+    let response = abandon_if(&member.io, CONTROLLER_CHANGE_CHECK_INTERVAL, is_replaced, exchange).await;
+    response.unwrap_or_else(|| Err(io::Error::other("another controller has been elected")))
+}
+
 /// The block of producer ids that the controller has allocated to this broker.
 pub(super) struct ProducerIds {
     /// The unused producer ids: the next one, and the exclusive end of the block.
@@ -83,7 +96,10 @@ pub(super) async fn next_producer_ids(member: &Rc<ClusterMember>, count: i64) ->
         if let Some(taken) = take_producer_ids(&ids.left, count) {
             return Some(taken);
         }
-        match abandon_if_down(member, allocate(member, &mut controller)).await.ok()? {
+        match abandon_if_down(member, unless_replaced(member, allocate(member, &mut controller)))
+            .await
+            .ok()?
+        {
             Ok(block) => ids.left.set(block),
             Err(error) if member.io.now() >= deadline => {
                 tracing::warn!("Failed to get a block of producer ids from the controller: {error}");
@@ -112,7 +128,7 @@ pub(super) async fn controlled_shutdown(member: &Rc<ClusterMember>) {
             broker_epoch: broker_epoch_on(member),
         };
         let sent = async { controller.peer(member).await?.request(&request).await };
-        match sent.await {
+        match unless_replaced(member, sent).await {
             Ok(response) if response.error_code == NO_ERROR => {
                 let left = response.remaining_partitions.len();
                 match left {
@@ -171,7 +187,7 @@ pub(super) async fn create_topics(
     let (key, version) = CREATE_TOPICS;
     let mut controller = ControllerChannel::default();
     let sent = async { controller.peer(member).await?.client_request(key, version, &request).await };
-    let response: CreateTopicsResponse = match abandon_if_down(member, sent).await {
+    let response: CreateTopicsResponse = match abandon_if_down(member, unless_replaced(member, sent)).await {
         Ok(Ok(response)) => response,
         Err(outage) => return vec![Err(outage.into()); specs.len()],
         Ok(Err(error)) => {

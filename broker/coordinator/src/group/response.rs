@@ -12,11 +12,12 @@ use std::task::Poll;
 use kafka_protocol::protocol::StrBytes;
 use thalweg_engine_core::id::PartitionId;
 use thalweg_engine_core::reactor::sync::{Latch, OneshotSender, oneshot};
-use thalweg_runtime::call_on;
+use thalweg_runtime::{abandon_if, call_on};
 
 use super::classic::{Joined, Synced, Ticket};
 use super::coordinator::{GroupCoordinator, GroupPartition};
 use super::slot::Slot;
+use crate::bounds::CUT_OFF_CHECK_INTERVAL;
 
 #[derive(Debug)]
 pub(super) enum Response {
@@ -52,7 +53,7 @@ impl Waiters {
 }
 
 /// Runs `submit` with a new ticket on the shard that owns `partition`, and waits for the response. None if
-/// the client has `disconnected`, or the broker is shutting down.
+/// the client has `disconnected`, or the broker is shutting down or is cut off from its cluster.
 pub(super) async fn submit_and_wait(
     groups: &Rc<GroupCoordinator>,
     partition: PartitionId,
@@ -70,11 +71,11 @@ pub(super) async fn submit_and_wait(
         call_on(groups, groups.owning_shard(partition), move |owner| async move { submit(&owner, ticket) });
     submitted.await.ok()?;
     let (mut receiver, mut disconnected) = (pin!(receiver), pin!(disconnected.wait()));
-    std::future::poll_fn(|cx| match receiver.as_mut().poll(cx) {
+    let response = std::future::poll_fn(|cx| match receiver.as_mut().poll(cx) {
         Poll::Ready(response) => Poll::Ready(response.ok()),
         Poll::Pending => disconnected.as_mut().poll(cx).map(|()| None),
-    })
-    .await
+    });
+    abandon_if(&groups.io, CUT_OFF_CHECK_INTERVAL, || groups.is_cut_off(), response).await?
 }
 
 /// Sends the response of a consumer group to a classic member, once the group's records are stored.

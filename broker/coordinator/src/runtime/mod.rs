@@ -25,12 +25,13 @@ use thalweg_metadata::{ControlPlane, InternalTopic, Metadata};
 use thalweg_protocol::batch::BatchView;
 use thalweg_replication::ReplicaManager;
 use thalweg_runtime::budget::MemoryBudget;
-use thalweg_runtime::{LogLimiter, Shard, call_on};
+use thalweg_runtime::{LogLimiter, Shard, abandon_if, call_on};
 
 pub(crate) use partition::{LoadState, Partition, StoreError, TransactionalWriter};
 pub(crate) use record_set::{RecordSet, TOPIC_ID_HEADER};
 pub(crate) use timer::{Timer, Timers};
 
+use crate::bounds::REPLACEMENT_CHECK_INTERVAL;
 use crate::placement::partition_of;
 
 /// The behaviour that is specific to one kind of coordinator. The implementing type holds the state that all
@@ -163,6 +164,11 @@ impl<S: StateMachine> CoordinatorRuntime<S> {
         S::spawn_tasks(self);
     }
 
+    /// Whether this broker is cut off from its cluster, so that it coordinates nothing.
+    pub fn is_cut_off(&self) -> bool {
+        self.replicas.cannot_vouch()
+    }
+
     /// Creates the internal topic unless it exists. As in Kafka, that happens when a client first looks for a coordinator.
     ///
     /// # Errors
@@ -230,6 +236,8 @@ impl<S: StateMachine> CoordinatorRuntime<S> {
             }
         };
         match partition.load_state.get() {
+            // It may have a successor, to which this error sends the client.
+            _ if self.is_cut_off() => Err(Unavailable::NotCoordinator),
             LoadState::Ready => Ok(partition),
             LoadState::Loading => Err(Unavailable::Loading),
             LoadState::Failed => Err(Unavailable::NotCoordinator),
@@ -251,6 +259,18 @@ impl<S: StateMachine> CoordinatorRuntime<S> {
             work(owner, partition).await
         });
         call.await.unwrap_or_else(|_gone| Err(Unavailable::NotAvailable.into()))
+    }
+
+    /// The result of an `exchange` with another broker, unless that one `is_replaced` first. One that is frozen or cut off would hold the
+    /// request for its whole timeout.
+    pub(crate) async fn unless_replaced<T>(
+        &self,
+        is_replaced: impl Fn() -> bool,
+        exchange: impl Future<Output = std::io::Result<T>>,
+    ) -> std::io::Result<T> {
+        let response =
+            abandon_if(&self.io, REPLACEMENT_CHECK_INTERVAL, is_replaced, Box::pin(exchange)).await;
+        response.unwrap_or_else(|| Err(std::io::Error::other("another broker has taken over")))
     }
 
     /// A partition in any load state.

@@ -164,6 +164,10 @@ impl ShareCoordinator {
         self.ensure_topic().await
     }
 
+    pub(super) fn is_coordinated_by(&self, key: &ShareKey, broker: i32) -> bool {
+        matches!(self.route(key), Some(Route::Remote(coordinator)) if coordinator == broker)
+    }
+
     /// Finds the coordinator of `key`. None if the state topic or the leader of its partition is missing.
     fn route(&self, key: &ShareKey) -> Option<Route> {
         let image = self.metadata.image();

@@ -129,7 +129,10 @@ async fn send(
         let body = body(MarkerRequest { raises_epoch, ..request });
         leaders.request(transactions, leader, (WRITE_MARKERS, version), &body).await
     };
-    match sent.await {
+    // A leader that stays must not get a marker twice, because the late one could end the producer's next transaction.
+    let is_replaced =
+        || !Route::new(&transactions.metadata.image(), targets.to_vec()).by_leader.contains_key(&leader);
+    match transactions.unless_replaced(is_replaced, sent).await {
         Ok(response) => targets.iter().filter(|target| !is_written(&response, target)).cloned().collect(),
         Err(error) => {
             tracing::debug!("Failed to send a transaction marker to broker {leader}: {error}. Retrying.");

@@ -116,7 +116,14 @@ async fn send(
         }
         coordinators.request(transactions, broker, (ADD_PARTITIONS, BETWEEN_BROKERS), request).await.map(Some)
     };
-    let response: std::io::Result<Option<AddPartitionsToTxnResponse>> = sent.await;
+    let is_replaced = || {
+        request
+            .transactions
+            .iter()
+            .all(|one| remote_coordinator(transactions, &one.transactional_id) != Some(broker))
+    };
+    let response: std::io::Result<Option<AddPartitionsToTxnResponse>> =
+        transactions.unless_replaced(is_replaced, sent).await;
     match response {
         Ok(None) if request.transactions.iter().all(|transaction| transaction.verify_only) => {
             Ok(Missing::new())

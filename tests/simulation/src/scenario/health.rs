@@ -8,7 +8,7 @@ use thalweg_engine_sim::Fault;
 use thalweg_metadata::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 
 use super::Stage;
-use crate::client::{Acks, Batch, Client};
+use crate::client::{Acks, Batch, Client, Isolation, Route};
 use crate::history::Partition;
 use crate::workload::{eventually, producer};
 
@@ -106,7 +106,9 @@ pub async fn a_leader_that_no_peer_reaches_is_replaced_and_knows_it(mut stage: S
     [2, 3].into_iter().for_each(|other| stage.block(other, 1));
     stage.takes_writes_within(&partition, 3_000).await;
     assert_eq!(stage.write_at(1, &partition).await, Err(ResponseError::NotLeaderOrFollower));
+    assert!(!stage.cluster.is_ready(1) && stage.cluster.is_ready(2));
     [2, 3].into_iter().for_each(|other| stage.unblock(other, 1));
+    assert!(stage.cluster.within_ms(10_000, || stage.cluster.is_ready(1)).await, "broker 1 stays unready");
 }
 
 pub async fn a_leader_that_does_not_reach_the_controller_gets_another(mut stage: Stage) {
@@ -150,6 +152,49 @@ pub async fn a_broken_link_between_two_brokers_stops_no_transaction(mut stage: S
     stage.transactional_producer().await;
     stage.unblock(1, 2);
     stage.unblock(2, 1);
+}
+
+/// Some clients keep their coordinator after a closed connection, and look for another only after this error.
+pub async fn a_coordinator_that_no_peer_reaches_sends_its_clients_away(mut stage: Stage) {
+    let partition = stage.probed_partition(&[1, 2, 3]).await;
+    eventually(&mut stage.client, "a commit", async |client| client.commit_offset("g", &partition, 1).await)
+        .await;
+    stage.replicate_coordinator(OFFSETS_TOPIC, "g").await;
+    stage.replicate_coordinator(TRANSACTIONS_TOPIC, "p").await;
+    let producer = stage.transactional_producer().await;
+    [1, 2].into_iter().for_each(|other| stage.block(other, 3));
+    stage.cluster.sleep_ms(3_000).await;
+    let (client, refused) = (&mut stage.client, ResponseError::NotCoordinator);
+    assert_eq!(client.committed_offset_at(3, "g", &partition).await, Err(refused));
+    assert_eq!(client.commit_offset_at(3, "g", None, &partition, 2).await, Err(refused));
+    assert_eq!(client.end_transaction_at(3, &producer, false).await.err(), Some(refused));
+    assert_eq!(client.metadata(3, &partition.topic).await.err(), Some(ResponseError::NetworkException));
+    [1, 2].into_iter().for_each(|other| stage.unblock(other, 3));
+}
+
+pub async fn a_marker_for_a_frozen_leader_goes_to_its_successor(mut stage: Stage) {
+    let (partition, cluster) = (stage.probed_partition(&[1, 2, 3]).await, Rc::clone(&stage.cluster));
+    stage.replicate_coordinator(TRANSACTIONS_TOPIC, "p").await;
+    let producer = stage.transactional_producer().await;
+    eventually(&mut stage.client, "a transaction", async |client| {
+        client.add_to_transaction(&producer, &partition).await
+    })
+    .await;
+    cluster.set_paused(1, true);
+    let (began, mut client) = (cluster.now(), Client::new(&cluster));
+    eventually(&mut client, "an abort", async |client| client.end_transaction_at(3, &producer, false).await)
+        .await;
+    stage.wait_for_leader(&partition, 2).await;
+    let has_marker = async |client: &mut Client| match client
+        .list_offset(Route::to(2), &partition, -1, Isolation::Uncommitted)
+        .await?
+    {
+        0 => Err(ResponseError::OffsetNotAvailable),
+        _ => Ok(()),
+    };
+    eventually(&mut client, "the marker", has_marker).await;
+    assert!(cluster.now().since(began) < Duration::from_secs(6), "the marker waits for its timeout");
+    cluster.set_paused(1, false);
 }
 
 pub async fn a_disk_that_hangs_holds_up_no_deletion_and_no_metadata(mut stage: Stage) {

@@ -181,6 +181,8 @@ scenarios! {
         standing::an_older_copy_on_the_last_isr_member_does_not_lead_after_a_start_without_it => None,
         health::a_leader_whose_disk_hangs_while_another_broker_resumes_releases_its_writes => None,
         health::a_broken_link_between_two_brokers_stops_no_transaction => None,
+        health::a_coordinator_that_no_peer_reaches_sends_its_clients_away => None,
+        health::a_marker_for_a_frozen_leader_goes_to_its_successor => None,
         health::a_disk_that_hangs_holds_up_no_deletion_and_no_metadata => None,
         health::a_broker_that_starts_without_a_link_to_the_controller_gets_its_roles => None,
         health::a_killed_leader_is_replaced_within_a_second => None,
