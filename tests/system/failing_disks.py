@@ -25,6 +25,7 @@ from system.harness.expectation import await_true
 SKIPPED = 77
 TOOLS = ["mkfs.ext4", "mkfs.xfs", "mkfs.btrfs", "xfs_io", "fsfreeze", "mount", "umount"]
 DEADLINE_S = 20
+JOURNAL_WAITS = ["do_get_write_access", "wait_transaction_locked"]
 
 
 def run(*command: str | Path) -> None:
@@ -44,7 +45,12 @@ def unmount(disk: Path) -> None:
 
 @contextlib.contextmanager
 def mounted(work: Path, kind: str) -> Iterator[Path]:
-    """`kind` is the type of the file system, followed by options for mkfs."""
+    """`kind` is the type of the file system, followed by options for mkfs. In `A on B`, the image of A is a file of B."""
+    if " on " in kind:
+        upper, lower = kind.split(" on ")
+        with mounted(work, lower) as below, mounted(below, upper) as disk:
+            yield disk
+        return
     image, disk = work / "image", work / "disk"
     disk.mkdir()
     with image.open("wb") as file:
@@ -96,15 +102,47 @@ class Rig:
         self.server.discard()
 
 
+@contextlib.contextmanager
+def freezing(disk: Path) -> Iterator[None]:
+    run("fsfreeze", "-f", disk)
+    try:
+        yield
+    finally:
+        run("fsfreeze", "-u", disk)
+
+
+@contextlib.contextmanager
+def hanging_in_a_commit(disk: Path) -> Iterator[None]:
+    """Freezes the file system that holds the disk's image, while ext4 commits a change of every file's inode to its journal."""
+    run("sync", "-f", disk)
+    for file in disk.rglob("*"):
+        os.utime(file)
+    with contextlib.ExitStack() as after_the_thaw, freezing(disk.parent):
+        after_the_thaw.enter_context(subprocess.Popen(["sync", "-f", disk]))
+        time.sleep(0.5)
+        yield
+
+
+def hanging_device(rig: Rig) -> None:
+    """A shard that responds is no proof, because it may have been blocked for a while. So this asks the kernel where it waits."""
+    shards = [task for task in Path(f"/proc/{rig.server.pid}/task").iterdir() if (task / "comm").read_text().startswith("shard")]
+    with hanging_in_a_commit(rig.disk):
+        waiting = rig.produce("failing")
+        for _ in range(100):
+            time.sleep(0.02)
+            if any((shard / "wchan").read_text() in JOURNAL_WAITS for shard in shards):
+                raise HarnessError("a shard waits for the journal of ext4")
+        rig.expect_writable("sound")
+    if waiting.wait(DEADLINE_S) != 0:
+        raise HarnessError("the producer did not resume with the device")
+
+
 def frozen(rig: Rig) -> None:
     ledger = rig.work / "ledger"
-    run("fsfreeze", "-f", rig.disk)
-    try:
+    with freezing(rig.disk):
         waiting = rig.produce("failing", "--ledger", str(ledger))
         time.sleep(1)
         rig.expect_writable("sound")
-    finally:
-        run("fsfreeze", "-u", rig.disk)
     if waiting.wait(DEADLINE_S) != 0:
         raise HarnessError("the producer did not resume after the file system was thawed")
     rig.server.kill()
@@ -187,6 +225,7 @@ def full(rig: Rig) -> None:
 CASES: dict[str, tuple[str, str, Callable[[Rig], None]]] = {
     "frozen-ext4": ("ext4", "os", frozen),
     "frozen-xfs": ("xfs", "os", frozen),
+    "hanging-device-ext4": ("ext4 on xfs", "disk", hanging_device),
     "shut-down-xfs": ("xfs", "os", shut_down),
     "read-only-ext4": ("ext4", "os", read_only),
     "hung-mount": ("xfs", "disk", hung),
