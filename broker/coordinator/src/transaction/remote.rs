@@ -116,6 +116,7 @@ async fn send(
         }
         coordinators.request(transactions, broker, (ADD_PARTITIONS, BETWEEN_BROKERS), request).await.map(Some)
     };
+    // A broker that is cut off hears of no successor, and must let its producer go.
     let is_replaced = || {
         request
             .transactions
@@ -123,7 +124,7 @@ async fn send(
             .all(|one| remote_coordinator(transactions, &one.transactional_id) != Some(broker))
     };
     let response: std::io::Result<Option<AddPartitionsToTxnResponse>> =
-        transactions.unless_replaced(is_replaced, sent).await;
+        transactions.unless_replaced(|| transactions.is_cut_off() || is_replaced(), sent).await;
     match response {
         Ok(None) if request.transactions.iter().all(|transaction| transaction.verify_only) => {
             Ok(Missing::new())
