@@ -6,7 +6,7 @@
 //! |---|---|
 //! | Most other brokers are refused by it, or have had no new report for `broker.probe.timeout.ms`. | demoted |
 //! | Its disk is slow, and its commits take several times as long as those of the others. | demoted |
-//! | It and another broker have not reached each other for a while. It has more such links, or the higher id. | demoted, unless another is ill |
+//! | It and another broker have not reached each other for a while. It has the most such links, or the higher id, among those not yet demoted. | demoted, unless another is ill |
 //! | It was demoted a short while ago. That probation doubles each time. | demoted, unless another is ill |
 //! | It and this broker have not reached each other for a while. | avoided by this broker |
 //! | It is the controller, and cannot reach a broker that this one reaches. This one has no broken link. | replaced as the controller |
@@ -218,7 +218,7 @@ impl Suspicion {
         let is_dropped = current.iter().any(|it| it.broker != own.broker && !it.live.contains(&own.broker));
         let judged = Vec::from_iter(self.reports().map(|(id, ..)| id).chain([own.broker]));
         let broken = self.lasting_broken_links(&current, now);
-        let mut demoted = BTreeMap::new();
+        let (giving_way, mut demoted) = (giving_way(broken.clone()), BTreeMap::new());
         for id in judged {
             let votes = current.iter().filter(|report| report.unreachable.contains(&id)).count();
             let illness = match current.iter().any(|report| report.broker == id && report.is_impaired) {
@@ -226,7 +226,7 @@ impl Suspicion {
                     Some(Illness::Unreachable)
                 }
                 true => Some(Illness::SlowDisk),
-                false => gives_way(id, &broken).then_some(Illness::Unlinked),
+                false => giving_way.contains(&id).then_some(Illness::Unlinked),
             };
             demoted.extend(self.with_probation(id, illness, now).map(|illness| (id, illness)));
         }
@@ -296,10 +296,16 @@ impl Suspicion {
     }
 }
 
-/// Whether a broker is the end of a `broken` link that is demoted.
-fn gives_way(broker: i32, broken: &[[i32; 2]]) -> bool {
-    let rank = |id: &&i32| (broken.iter().filter(|link| link.contains(id)).count(), **id);
-    broken.iter().any(|link| link.iter().max_by_key(rank) == Some(&broker))
+/// Few brokers without which no link is `broken`. Of two racks that do not reach each other, that is the smaller one.
+fn giving_way(mut broken: Vec<[i32; 2]>) -> BTreeSet<i32> {
+    let mut chosen = BTreeSet::new();
+    loop {
+        let mut counts = BTreeMap::<i32, usize>::new();
+        broken.iter().flatten().for_each(|id| *counts.entry(*id).or_default() += 1);
+        let Some((id, _)) = counts.into_iter().max_by_key(|(id, count)| (*count, *id)) else { return chosen };
+        chosen.insert(id);
+        broken.retain(|link| !link.contains(&id));
+    }
 }
 
 impl Watched {

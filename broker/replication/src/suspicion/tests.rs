@@ -85,6 +85,21 @@ fn of_a_broken_link_one_end_is_demoted_and_both_stop_waiting_for_each_other() {
 }
 
 #[test]
+fn of_two_racks_that_do_not_reach_each_other_one_is_demoted() {
+    for (one, other, demoted) in [
+        (&[1, 4][..], &[2, 5][..], &[2, 5][..]),
+        (&[1, 5], &[2, 4], &[1, 5]),
+        (&[1, 4, 7], &[2, 5, 6], &[1, 4, 7]),
+        (&[2, 6, 7], &[4, 5], &[4, 5]),
+    ] {
+        let mut cluster = Cluster::of(*one.iter().chain(other).max().unwrap());
+        one.iter().for_each(|id| cluster.cut(*id, other));
+        cluster.run(40);
+        assert_eq!(cluster.demoted(3), Vec::from_iter(demoted.iter().map(|id| (*id, Illness::Unlinked))));
+    }
+}
+
+#[test]
 fn a_link_that_has_never_worked_counts_as_broken() {
     let mut cluster = Cluster::of(3);
     for (id, other) in [(1, 2), (2, 1)] {
