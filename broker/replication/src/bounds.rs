@@ -21,6 +21,13 @@ pub(crate) const IDLE_RESULTS_PER_TURN: usize = 256;
 /// The size of one fetch of a follower that is catching up. Fetches of 10 MiB double the latency of the leader's producers.
 pub(crate) const CATCH_UP_BYTES: i32 = 1 << 20;
 
+/// How long `acks=all` waits for a throttled follower outside the ISR after that has last caught up. It exceeds a fetch's usual wait.
+pub(crate) const THROTTLED_JOIN_WAIT: Duration = Duration::from_secs(1);
+
+/// A read error of the device counts as damage if it recurs within this range of times. A cloud volume may fail a request just once.
+pub(crate) const READ_ERROR_RECURRENCE: std::ops::Range<Duration> =
+    Duration::from_secs(1)..Duration::from_secs(300);
+
 /// How long a throttled partition is left out of fetch requests.
 pub(crate) const THROTTLED_BACKOFF: Duration = Duration::from_millis(200);
 

@@ -16,6 +16,7 @@ use thalweg_engine_core::unit::Offset;
 use thalweg_metadata::IsrProposal;
 use uuid::Uuid;
 
+use crate::bounds::THROTTLED_JOIN_WAIT;
 use crate::canary::Canary;
 
 /// A partition's leader, ISR and replicas, as the controller has decided them.
@@ -76,6 +77,8 @@ struct Progress {
     broker_epoch: i64,
     /// According to this broker's metadata, the controller would admit the follower to the ISR.
     is_eligible: bool,
+    /// A replication throttle may keep the follower from fetching while it is outside the ISR.
+    is_throttled: bool,
 }
 
 impl Progress {
@@ -88,7 +91,13 @@ impl Progress {
             has_fetched: false,
             broker_epoch: -1,
             is_eligible: true,
+            is_throttled: false,
         }
+    }
+
+    fn keeps_pace(&self, now: Monotonic, lag_max: Duration) -> bool {
+        let limit = if self.is_throttled { lag_max.min(THROTTLED_JOIN_WAIT) } else { lag_max };
+        self.caught_up.is_some_and(|at| now.since(at) <= limit)
     }
 }
 
@@ -280,13 +289,21 @@ impl Leadership {
     /// The followers that the high watermark waits for. That includes a caught-up follower outside the ISR:
     /// under load it would otherwise never reach the high watermark, which it must do to join.
     fn awaited(&self, now: Monotonic) -> impl Iterator<Item = &Progress> {
-        let keeps_pace =
-            move |progress: &Progress| progress.caught_up.is_some_and(|at| now.since(at) <= self.lag_max);
         let counts = move |(id, progress): &(&i32, &Progress)| {
             self.maximal_isr().any(|one| one == **id)
-                || progress.is_eligible && keeps_pace(progress) && !self.is_unwanted(**id)
+                || progress.is_eligible && progress.keeps_pace(now, self.lag_max) && !self.is_unwanted(**id)
         };
         self.followers.iter().filter(counts).map(|(_, progress)| progress)
+    }
+
+    pub(crate) fn set_throttled(&mut self, follower: i32, is_throttled: bool) {
+        self.followers.entry(follower).and_modify(|progress| progress.is_throttled = is_throttled);
+    }
+
+    /// Whether a follower is in the ISR, or about to join it. `acks=all` may wait for it then, so no throttle must hold it up.
+    pub(crate) fn is_in_sync_or_joining(&self, follower: i32, now: Monotonic) -> bool {
+        self.maximal_isr().any(|id| id == follower)
+            || self.followers.get(&follower).is_some_and(|progress| progress.keeps_pace(now, self.lag_max))
     }
 
     /// The replicas that `acks=all` waits for: the union of the confirmed and the proposed ISR.

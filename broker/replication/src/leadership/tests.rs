@@ -34,6 +34,20 @@ fn the_high_watermark_is_the_lowest_end_offset_in_the_isr() {
     assert!(!leader.record_fetch(9, o(12), o(12), at(2)), "no replica");
 }
 
+#[test]
+fn a_throttled_follower_outside_the_isr_holds_up_the_high_watermark_only_briefly() {
+    let mut leader = leads(&[1, 2], 10);
+    leader.set_throttled(3, true);
+    assert!(leader.is_in_sync_or_joining(2, at(1)) && !leader.is_in_sync_or_joining(3, at(1)));
+    leader.record_fetch(3, o(10), o(10), at(1));
+    leader.record_fetch(2, o(12), o(12), at(2));
+    let state =
+        |leader: &Leadership, now| (leader.high_watermark(o(12), now), leader.is_in_sync_or_joining(3, now));
+    assert_eq!([2, 3].map(|seconds| state(&leader, at(seconds))), [(o(10), true), (o(12), false)]);
+    leader.set_throttled(3, false);
+    assert_eq!(state(&leader, at(3)), (o(10), true));
+}
+
 /// A broker that stopped just before it joined the ISR held up `acks=all` for 30 s.
 #[test]
 fn a_departed_follower_holds_up_the_high_watermark_only_as_a_member_of_the_isr() {

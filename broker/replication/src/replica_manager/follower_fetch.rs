@@ -8,8 +8,9 @@ use thalweg_engine_core::id::PartitionId;
 use thalweg_engine_core::unit::Offset;
 
 use super::{ReplicaManager, isr, metadata_role};
-use crate::bounds::{FOLLOWER_RECORDS_PER_LAG, FULL_FETCH_CHECK_INTERVAL};
-use crate::leadership::Fetched;
+use crate::bounds::{FOLLOWER_RECORDS_PER_LAG, FULL_FETCH_CHECK_INTERVAL, THROTTLED_JOIN_WAIT};
+use crate::leadership::{Fetched, Leadership};
+use crate::replica::Replica;
 use crate::throttle::Throttle;
 
 impl ReplicaManager {
@@ -41,6 +42,9 @@ impl ReplicaManager {
             }
             isr::forget_departed(self, leadership);
             let is_replica = leadership.record_fetch(follower, fetched, replica.log().committed(), now);
+            if !leadership.assignment().isr.contains(&follower) {
+                self.limit_wait_if_throttled(&replica, leadership, follower);
+            }
             is_replica.then(|| leadership.record_log_start(follower, log_start))
         });
         match has_start_changed.flatten().ok_or(ResponseError::NotLeaderOrFollower)? {
@@ -52,6 +56,24 @@ impl ReplicaManager {
         }
         isr::maybe_expand(self, &replica);
         Ok(())
+    }
+
+    /// The follower's own broker may throttle it at any time, and then nothing else would move the high watermark on.
+    fn limit_wait_if_throttled(&self, replica: &Rc<Replica>, leadership: &mut Leadership, follower: i32) {
+        let (id, image) = (replica.id(), self.metadata.image());
+        let is_throttled = image.topic_by_id(id.topic).is_some_and(|topic| {
+            topic.config.throttled_followers.contains(id.index, follower)
+                || topic.config.throttled_leaders.contains(id.index, image.broker.id)
+        });
+        leadership.set_throttled(follower, is_throttled);
+        if is_throttled && leadership.is_in_sync_or_joining(follower, self.io.cached_now()) {
+            let (io, replica) = (self.io.clone(), Rc::downgrade(replica));
+            let end_wait = async move {
+                io.sleep(THROTTLED_JOIN_WAIT + Duration::from_millis(1)).await;
+                replica.upgrade().inspect(|replica| replica.update_high_watermark(io.now()));
+            };
+            self.io.spawn("throttled follower", end_wait).detach();
+        }
     }
 
     /// How often a follower's fetch has to be recorded also for its idle partitions. Otherwise it would seem to have lagged for
@@ -88,8 +110,9 @@ impl ReplicaManager {
         let image = self.metadata.image();
         let rate = image.config.replication_rates.leader?;
         let throttled = &image.topic_by_id(id.topic)?.config.throttled_leaders;
-        let is_in_sync =
-            self.with_leadership(id, |leadership| leadership.assignment().isr.contains(&follower))?;
+        let is_in_sync = self.with_leadership(id, |leadership| {
+            leadership.is_in_sync_or_joining(follower, self.io.cached_now())
+        })?;
         let is_throttled = !is_in_sync && throttled.contains(id.index, image.broker.id);
         is_throttled.then_some((&self.membership.as_ref()?.leader_throttle, rate))
     }
