@@ -178,6 +178,23 @@ def hung(rig: Rig) -> None:
             run("umount", "--lazy", "--no-canonicalize", place)
 
 
+def covered(rig: Rig) -> None:
+    """Another disk is mounted over the log directory. The broker must leave that one alone, and lose nothing on its own."""
+    ledger, late = rig.work / "ledger", rig.work / "late"
+    if rig.produce("failing", "--ledger", str(ledger)).wait(DEADLINE_S) != 0:
+        raise HarnessError("the producer failed before the mount")
+    (late / "data").mkdir(parents=True)
+    run("mount", "--bind", late, rig.disk)
+    try:
+        await_true("the broker exits", lambda: rig.server.process.poll() == 1)
+    finally:
+        run("umount", rig.disk)
+    if any((late / "data").iterdir()) or not events(rig.server.log.read_text(errors="replace"), "event=log_dir_replaced"):
+        raise HarnessError("the broker has written to the other disk, or has not said why it exits")
+    rig.server.start()
+    run(program("thalweg-loadgen"), "verify", "--ledger", ledger, "--bootstrap-server", rig.server.bootstrap)
+
+
 def without_inodes(rig: Rig) -> None:
     """Another program takes all inodes. The broker goes on with the files that it has, also after a crash."""
     ledger = rig.work / "ledger"
@@ -229,6 +246,7 @@ CASES: dict[str, tuple[str, str, Callable[[Rig], None]]] = {
     "shut-down-xfs": ("xfs", "os", shut_down),
     "read-only-ext4": ("ext4", "os", read_only),
     "hung-mount": ("xfs", "disk", hung),
+    "covered-by-a-mount": ("xfs", "disk", covered),
     "ext4-without-inodes": ("ext4 -N 128", "disk", without_inodes),
     "full-btrfs": ("btrfs", "disk", full),
     "full-btrfs-os": ("btrfs", "os", full),

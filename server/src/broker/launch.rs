@@ -12,7 +12,7 @@ use thalweg_startup::{
 };
 
 use super::host::Readiness;
-use super::{BrokerError, serve};
+use super::{BrokerError, mounts, serve};
 
 /// How a broker is tied to its process.
 pub(super) struct Launch<'a> {
@@ -33,6 +33,10 @@ impl Launch<'_> {
             // The locks are held to the end: the engine must close every file before another broker may start.
             let (dirs, mut locks) = take_dirs(&configuration.config.log_dirs)?;
             let Launch { control_planes, hosting, stop, backups, readiness } = self;
+            // An embedded broker must not end its application.
+            if matches!(hosting, Hosting::Dedicated) {
+                mounts::watch(&dirs).map_err(BrokerError::Mounts)?;
+            }
             let start = Start { configuration, control_planes, dirs: &dirs, is_restart: false, stop: &stop };
             let checked = serve::check(start, hosting, readiness);
             // This error tells the operator to copy a file into the empty directory, so the directory must stay.

@@ -21,6 +21,7 @@ mod listener_tests;
 mod login_tests;
 #[cfg(test)]
 mod metrics_tests;
+mod mounts;
 mod output;
 mod panics;
 mod partition_memory;
@@ -102,6 +103,8 @@ pub(crate) enum BrokerError {
     Signals(std::io::Error),
     #[error("cannot start the thread that looks for backup tools: {0}")]
     BackupThread(std::io::Error),
+    #[error("cannot watch the mounts of the log directories: {0}")]
+    Mounts(std::io::Error),
     #[error("cannot create a temporary directory: {0}. Set TMPDIR to a writable directory")]
     TemporaryDirectory(std::io::Error),
     #[error(
