@@ -176,7 +176,8 @@ impl Leaders {
         if !error.is_some_and(leader_hint::accompanies) {
             return LeaderIdAndEpoch::default();
         }
-        let state = image.partition_state(id);
+        // A client asks for metadata only if no leader is named, so a broker that refuses must not name itself.
+        let state = image.partition_state(id).filter(|state| state.leader != image.broker.id);
         let (leader_id, leader_epoch) = state.map_or((-1, -1), |state| (state.leader, state.leader_epoch));
         let node = image.nodes(&request.client.listener.name).find(|(broker, _)| broker.id == leader_id);
         if let Some((broker, at)) =

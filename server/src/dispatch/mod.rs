@@ -195,6 +195,8 @@ fn checks_leadership(api: &Api) -> bool {
         &api::k69_consumer_group_describe::API,
         &api::k76_share_group_heartbeat::API,
         &api::k77_share_group_describe::API,
+        &api::k78_share_fetch::API,
+        &api::k79_share_acknowledge::API,
         &api::k90_describe_share_group_offsets::API,
         &api::k91_alter_share_group_offsets::API,
         &api::k92_delete_share_group_offsets::API,

@@ -120,7 +120,7 @@ impl ShareCoordinator {
             let is_replaced = || !operations.keys().any(|one| self.is_coordinated_by(&key(one), *broker));
             let exchange = message::exchange(&self, *broker, group, &operations);
             let results = self
-                .unless_replaced(|| self.is_cut_off() || is_replaced(), exchange)
+                .unless_replaced(|| self.replicas.is_cut_from(*broker) || is_replaced(), exchange)
                 .await
                 .unwrap_or_else(|error| {
                     if let Some(suppressed) = FAILURES.due(broker.to_string(), self.io.cached_now()) {

@@ -116,15 +116,16 @@ async fn send(
         }
         coordinators.request(transactions, broker, (ADD_PARTITIONS, BETWEEN_BROKERS), request).await.map(Some)
     };
-    // A broker that is cut off hears of no successor, and must let its producer go.
+    // Without a link to the coordinator, it is this broker that may be replaced, and its producer has to learn that.
     let is_replaced = || {
         request
             .transactions
             .iter()
             .all(|one| remote_coordinator(transactions, &one.transactional_id) != Some(broker))
     };
-    let response: std::io::Result<Option<AddPartitionsToTxnResponse>> =
-        transactions.unless_replaced(|| transactions.is_cut_off() || is_replaced(), sent).await;
+    let response: std::io::Result<Option<AddPartitionsToTxnResponse>> = transactions
+        .unless_replaced(|| transactions.replicas.is_cut_from(broker) || is_replaced(), sent)
+        .await;
     match response {
         Ok(None) if request.transactions.iter().all(|transaction| transaction.verify_only) => {
             Ok(Missing::new())

@@ -9,10 +9,12 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_engine_core::reactor::sync::OwnedPermit;
 use thalweg_metadata::{OFFSETS_TOPIC, feature};
 use thalweg_protocol::coordinator::STRING_BYTES_MAX;
+use thalweg_runtime::abandon_if;
 
 use super::completion;
 use super::coordinator::{Slot, TransactionCoordinator, TransactionPartition};
 use super::state::{End, Initialization, Missing, Transaction, TransactionError};
+use crate::bounds::REPLACEMENT_CHECK_INTERVAL;
 use crate::canary::Canary;
 use crate::placement::partition_of;
 use crate::producer::Producer;
@@ -31,6 +33,18 @@ pub(super) async fn on_owner<R: Send + 'static, Fut: Future<Output = Result<R>> 
     let partition = transactions.locate(&id).ok_or(TransactionError::NotCoordinator)?;
     let _long = transactions.mesh().long_call(transactions.owning_shard(partition)).await;
     transactions.with_partition(partition, move |owner, partition| work(owner, partition, id)).await
+}
+
+/// [Locks](Slot::lock) `slot`. A coordinator that has been replaced may never get its markers through, so it sends the client on.
+async fn lock_slot(
+    transactions: &TransactionCoordinator,
+    partition: &Rc<TransactionPartition>,
+    slot: &Slot,
+) -> Result<OwnedPermit> {
+    let is_replaced = || transactions.is_cut_off() || !transactions.is_current(partition);
+    let lock =
+        abandon_if(&transactions.io, REPLACEMENT_CHECK_INTERVAL, is_replaced, slot.lock(&transactions.io));
+    lock.await.unwrap_or(Err(TransactionError::NotCoordinator))
 }
 
 async fn allocate_producer_id(transactions: &TransactionCoordinator) -> Result<i64> {
@@ -139,7 +153,7 @@ pub async fn initialize(
             }
         };
         loop {
-            let lock = slot.lock(&owner.io).await?;
+            let lock = lock_slot(&owner, &partition, &slot).await?;
             if has_expired(&partition, &slot) {
                 return Err(TransactionError::Concurrent);
             }
@@ -198,7 +212,7 @@ async fn add(
         let slot = partition.slot(&id).ok_or(TransactionError::UnknownProducer)?;
         let _lock = match is_for_broker {
             true => slot.lock_unless_markers_are_late(&owner.io).await?,
-            false => slot.lock(&owner.io).await?,
+            false => lock_slot(&owner, &partition, &slot).await?,
         };
         if has_expired(&partition, &slot) {
             return Err(TransactionError::UnknownProducer);
@@ -270,7 +284,7 @@ pub async fn end(
 ) -> Result<Producer> {
     on_owner(transactions, id, move |owner, partition, id| async move {
         let slot = partition.slot(&id).ok_or(TransactionError::UnknownProducer)?;
-        let lock = slot.lock(&owner.io).await?;
+        let lock = lock_slot(&owner, &partition, &slot).await?;
         if has_expired(&partition, &slot) {
             return Err(TransactionError::UnknownProducer);
         }

@@ -55,6 +55,11 @@ impl ReplicaManager {
         self.verdict.borrow().clone()
     }
 
+    /// Whether the probes between this broker and `broker` fail.
+    pub fn is_cut_from(&self, broker: i32) -> bool {
+        self.verdict.borrow().cut.contains(&broker)
+    }
+
     pub(super) fn is_demoted_for_disk(&self) -> bool {
         self.verdict.borrow().demoted.get(&self.broker_id()) == Some(&Illness::SlowDisk)
     }

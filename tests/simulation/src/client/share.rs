@@ -36,6 +36,9 @@ pub struct ShareSession {
 #[derive(Debug)]
 pub struct Shared {
     pub index: i32,
+    pub outcome: Reply<()>,
+    /// The leader that an error names.
+    pub leader: i32,
     pub is_acknowledged: bool,
     /// The acquired offsets. Those of transaction markers have no record.
     pub acquired: Vec<(i64, Option<RecordId>)>,
@@ -90,11 +93,13 @@ impl Client {
     }
 
     fn shared(&mut self, topic: &Topic, data: &PartitionData) -> Shared {
-        let _forgets_leader = self.routed(&topic.partition(data.partition_index), check(data.error_code));
+        let outcome = self.routed(&topic.partition(data.partition_index), check(data.error_code));
         let records: BTreeMap<i64, RecordId> = records::all_of(data.records.clone()).into_iter().collect();
         let offsets = data.acquired_records.iter().flat_map(|range| range.first_offset..=range.last_offset);
         Shared {
             index: data.partition_index,
+            outcome,
+            leader: data.current_leader.leader_id,
             is_acknowledged: data.acknowledge_error_code == 0,
             acquired: offsets.map(|offset| (offset, records.get(&offset).copied())).collect(),
         }
@@ -131,6 +136,8 @@ impl Client {
         let partitions = response.responses.into_iter().flat_map(|topic| topic.partitions);
         let shared = partitions.map(|data| Shared {
             index: data.partition_index,
+            outcome: check(data.error_code),
+            leader: data.current_leader.leader_id,
             is_acknowledged: data.error_code == 0,
             acquired: Vec::new(),
         });

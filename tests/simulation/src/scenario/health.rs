@@ -8,7 +8,7 @@ use thalweg_engine_sim::Fault;
 use thalweg_metadata::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 
 use super::Stage;
-use crate::client::{Acks, Batch, Client, Isolation, Route};
+use crate::client::{Acks, Batch, Client, Identity, Isolation, Route, ShareSession};
 use crate::history::Partition;
 use crate::workload::{eventually, producer};
 
@@ -156,18 +156,24 @@ pub async fn a_broken_link_between_two_brokers_stops_no_transaction(mut stage: S
 
 /// Some clients keep their coordinator after a closed connection, and look for another only after this error.
 pub async fn a_coordinator_that_no_peer_reaches_sends_its_clients_away(mut stage: Stage) {
-    let partition = stage.probed_partition(&[1, 2, 3]).await;
+    let partition = stage.probed_partition(&[3, 1, 2]).await;
     eventually(&mut stage.client, "a commit", async |client| client.commit_offset("g", &partition, 1).await)
         .await;
     stage.replicate_coordinator(OFFSETS_TOPIC, "g").await;
     stage.replicate_coordinator(TRANSACTIONS_TOPIC, "p").await;
     let producer = stage.transactional_producer().await;
+    let topic = stage.client.topic(&partition.topic).await.expect("a topic");
     [1, 2].into_iter().for_each(|other| stage.block(other, 3));
     stage.cluster.sleep_ms(3_000).await;
     let (client, refused) = (&mut stage.client, ResponseError::NotCoordinator);
     assert_eq!(client.committed_offset_at(3, "g", &partition).await, Err(refused));
     assert_eq!(client.commit_offset_at(3, "g", None, &partition, 2).await, Err(refused));
     assert_eq!(client.end_transaction_at(3, &producer, false).await.err(), Some(refused));
+    let member = Identity { group: "s", id: "m".to_owned(), epoch: 1 };
+    let (wanted, session) = ([0].into(), &mut ShareSession::default());
+    let shared = client.share_fetch(3, (&member, &topic), session, &wanted, &Default::default()).await;
+    let shared = &shared.expect("a response")[0];
+    assert_eq!((shared.outcome, shared.leader), (Err(ResponseError::NotLeaderOrFollower), -1));
     assert_eq!(client.metadata(3, &partition.topic).await.err(), Some(ResponseError::NetworkException));
     [1, 2].into_iter().for_each(|other| stage.unblock(other, 3));
 }
