@@ -34,6 +34,12 @@ impl IoFailure {
         self.source.raw_os_error() == Some(nix::libc::EROFS)
     }
 
+    /// Whether the device or the file system could not deliver stored data, as for a bad sector or a wrong checksum.
+    pub fn is_damage(&self) -> bool {
+        use nix::libc::{EBADMSG, EILSEQ, EIO, ENODATA, EUCLEAN};
+        matches!(self.source.raw_os_error(), Some(EIO | ENODATA | EILSEQ | EBADMSG | EUCLEAN))
+    }
+
     /// Whether the file system or its device does not support the operation.
     pub fn is_unsupported(&self) -> bool {
         self.source.kind() == io::ErrorKind::Unsupported

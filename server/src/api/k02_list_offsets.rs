@@ -22,7 +22,6 @@ use std::time::Duration;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages as full;
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine_core::error::ReadError;
 use thalweg_engine_core::id::{PartitionId, ShardId};
 use thalweg_engine_core::io::Monotonic;
 use thalweg_engine_core::log::{Isolation, Log, TimestampedOffset};
@@ -423,9 +422,7 @@ async fn look_up(
                     let partition = log.name();
                     tracing::warn!(%partition, timestamp, suppressed, "Failed to look up an offset by timestamp: {error}");
                 }
-                if let ReadError::Corrupt(corruption) = &error {
-                    services.replicas.report_corruption(log.id(), corruption.offset, corruption);
-                }
+                services.replicas.report_read_error(log.id(), -1, &error);
                 errors::of_read(&error)
             })?;
             return Ok(Some(found.map_or(NOWHERE, QueryResult::from)));

@@ -85,6 +85,7 @@ async fn replay<S: StateMachine>(
         let read = log.read_isolated(request, Isolation::Replica).await;
         let slice = match read
             .and_then(|slice| runtime.replicas.check_nothing_skipped(log, offset).map(|()| slice))
+            .inspect_err(|error| runtime.replicas.report_read_error(log.id(), offset, error))
         {
             Ok(slice) => slice,
             Err(ReadError::Io(failure)) => {
@@ -93,10 +94,6 @@ async fn replay<S: StateMachine>(
                 io.sleep(backoff).await;
                 backoff = (2 * backoff).min(LOAD_BACKOFF_MAX);
                 continue;
-            }
-            Err(ReadError::Corrupt(corruption)) => {
-                runtime.replicas.report_corruption(log.id(), offset, &corruption);
-                return Err(corruption.to_string());
             }
             Err(error) => return Err(error.to_string()),
         };

@@ -1,4 +1,4 @@
-//! What a replica does about the corrupt or missing records that its reads find.
+//! What a replica does about the corrupt, unreadable or missing records that its reads find.
 //!
 //! Invariant: a reader gets past such records only if no other replica can have them. Until then it gets an error, and leadership
 //! moves to another ISR member (`eligibility`). The replica is then copied again (`comparison`).
@@ -6,7 +6,7 @@
 use std::collections::HashSet;
 use std::rc::Rc;
 
-use thalweg_engine_core::error::{Corruption, ReadError};
+use thalweg_engine_core::error::{Corruption, IoFailure, ReadError};
 use thalweg_engine_core::id::PartitionId;
 use thalweg_engine_core::journal::standing::Standing;
 use thalweg_engine_core::log::{Isolation, Log, LogSlice, ReadRequest};
@@ -14,6 +14,7 @@ use thalweg_engine_core::unit::Offset;
 use thalweg_protocol::batch::BatchView;
 
 use super::{ReplicaManager, comparison};
+use crate::bounds::READ_ERROR_RECURRENCE;
 use crate::leadership::Assignment;
 
 /// The first corruption that a read has found in a log.
@@ -46,6 +47,29 @@ impl ReplicaManager {
             }
         };
         self.io.spawn("mark a corrupt log", mark).detach();
+    }
+
+    /// Notes that a read from `offset` has failed, which may be [corruption](Self::report_corruption). `offset` is -1 for a read that began
+    /// at none.
+    pub fn report_read_error(&self, id: PartitionId, offset: i64, error: &ReadError) {
+        match error {
+            ReadError::Corrupt(corruption) => {
+                self.report_corruption(id, if offset < 0 { corruption.offset } else { offset }, corruption);
+            }
+            ReadError::Io(failure) if failure.is_damage() && self.has_read_error_recurred(id) => {
+                self.report_corruption(id, offset, &unreadable(failure));
+            }
+            _ => (),
+        }
+    }
+
+    fn has_read_error_recurred(&self, id: PartitionId) -> bool {
+        let (now, mut errors) = (self.io.now(), self.first_read_errors.borrow_mut());
+        let first = errors.entry(id).or_insert(now);
+        if now.since(*first) >= READ_ERROR_RECURRENCE.end {
+            *first = now;
+        }
+        READ_ERROR_RECURRENCE.contains(&now.since(*first))
     }
 
     /// Checks a successful read from `offset`. The only replica of a partition skips a missing segment, as Kafka does.
@@ -121,6 +145,7 @@ impl ReplicaManager {
     /// The log that they were about is gone.
     pub(super) fn forget_defects(&self, id: PartitionId) {
         self.damage.borrow_mut().remove(&id);
+        self.first_read_errors.borrow_mut().remove(&id);
         self.fetchers.stuck.borrow_mut().remove(&id);
         self.steps.borrow_mut().remove(&id);
     }
@@ -134,7 +159,7 @@ impl ReplicaManager {
         if let Some(log) = self.storage.log(id) {
             // Once the replica has a role, only the cleaner sets the fact. It sees more than the read of one batch does.
             if self.table.get(id).is_some() && !self.damage.borrow().contains_key(&id) {
-                let what = "compaction has found it corrupt".to_owned();
+                let what = "compaction has found it corrupt or unreadable".to_owned();
                 return self.report_corruption(
                     id,
                     offset,
@@ -146,12 +171,19 @@ impl ReplicaManager {
                 Err(ReadError::Corrupt(corruption)) => {
                     return self.report_corruption(id, offset, &corruption);
                 }
+                Err(ReadError::Io(failure)) if failure.is_damage() => {
+                    return self.report_corruption(id, offset, &unreadable(&failure));
+                }
                 Err(_) => return,
             }
         }
         self.damage.borrow_mut().remove(&id);
         self.storage.raise_standing(id, |standing| Standing { damaged_at: None, ..standing }).await;
     }
+}
+
+fn unreadable(failure: &IoFailure) -> Corruption {
+    Corruption::of_file(failure.path.clone(), format!("the disk cannot read it: {}", failure.source))
 }
 
 /// The offset after the damage at `offset`, or the reason why followers must not skip it. `holders` may have the damaged records.

@@ -203,9 +203,7 @@ impl SharePartitions {
             return Ok((has_moved == Some(true)).then(Delivery::default));
         }
         self.warn("share_fetch_failed", partition, format_args!("Error processing fetch operation: {error}"));
-        if let ReadError::Corrupt(corruption) = error {
-            self.replicas.report_corruption(partition.log.id(), offset, corruption);
-        }
+        self.replicas.report_read_error(partition.log.id(), offset, error);
         Err(error.into())
     }
 }

@@ -162,9 +162,7 @@ impl RoleWorker {
 
     fn read_failed(&self, error: &ReadError) -> String {
         self.has_read_failed.set(true);
-        if let ReadError::Corrupt(corruption) = error {
-            self.logs.replicas.report_corruption(self.partition.id, corruption.offset, corruption);
-        }
+        self.logs.replicas.report_read_error(self.partition.id, -1, error);
         format!("cannot read the local segment: {error}")
     }
 

@@ -4,6 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::rc::{Rc, Weak};
 
 use thalweg_engine_format::unit::Offset;
+use thalweg_engine_io::error::ReadError;
 use thalweg_engine_io::id::PartitionId;
 use thalweg_engine_io::reactor::sync::Latch;
 use thalweg_engine_journal::journal::standing::Standing;
@@ -141,12 +142,20 @@ impl Storage {
                 tracing::error!(event = "compaction_failed", "Failed to compact {}: {error}", log.name())
             }
         }
-        if let Err(CleanError::Uncleanable(corruption)) = &outcome
-            && self.in_cluster
-            && corruption.offset >= 0
-        {
-            // Replication reads there, and has the replica copied again.
-            self.note_standing(log.id(), Standing::damaged_at(Offset::new(corruption.offset)));
+        let damaged_at = match &outcome {
+            Err(CleanError::Uncleanable(corruption)) if corruption.offset >= 0 => {
+                Some(Offset::new(corruption.offset))
+            }
+            Err(CleanError::Io(failure) | CleanError::Read(ReadError::Io(failure)))
+                if failure.is_damage() =>
+            {
+                Some(log.local_start())
+            }
+            _ => None,
+        };
+        if let Some(offset) = damaged_at.filter(|_| self.in_cluster) {
+            // Replication has the replica copied again.
+            self.note_standing(log.id(), Standing::damaged_at(offset));
         }
         if outcome.is_ok() && self.in_cluster {
             log.note_sealed();

@@ -239,6 +239,7 @@ pub(super) async fn read_records(
             })
         }
         Err(error) => {
+            services.replicas.report_read_error(log.id(), read.request.offset, &error);
             // The engine logs corruption, once for each place.
             if !matches!(error, ReadError::Corrupt(_))
                 && let Some(suppressed) = WARNINGS.due(&error, services.io.cached_now())

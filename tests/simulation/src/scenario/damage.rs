@@ -4,7 +4,9 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
+use nix::errno::Errno;
 use thalweg_engine_core::io::Driver;
+use thalweg_engine_sim::{Fault, OpKind};
 use thalweg_protocol::batch::BatchView;
 
 use super::Stage;
@@ -51,6 +53,29 @@ pub async fn a_leader_that_lacks_a_segment_hands_over_and_is_copied_again(mut st
     let is_copied = || cluster.disk(1).read_file(&path).is_some() && !has_former_log(&cluster, 1);
     assert!(cluster.within_ms(30_000, is_copied).await, "broker 1 is not copied again");
     assert!(is_in_isr(&cluster, &partition, 1), "the former log is deleted before the replica is in sync");
+}
+
+/// One failed read changes nothing. Reads that keep failing are a bad sector, which the other replicas do not have.
+pub async fn a_leader_whose_disk_cannot_read_a_segment_hands_over_and_is_copied_again(mut stage: Stage) {
+    let (partition, cluster) = (stage.partition(&[1, 2, 3]).await, Rc::clone(&stage.cluster));
+    let (path, [base_offset, _]) = second_segment(&cluster, &partition).await;
+    cluster.start(1);
+    check::settle(&cluster).await;
+    eventually(&mut stage.client, "an election", async |client| client.elect_preferred_leaders().await).await;
+    stage.wait_for_leader(&partition, 1).await;
+    cluster.sleep_ms(500).await;
+    let unreadable = Fault::error(Errno::EIO).on(OpKind::Read).path(&path.to_string_lossy());
+    let bad_sector = cluster.disk(1).inject(unreadable);
+    for (pause_ms, leader) in [(3_000, 1), (0, 2)] {
+        let read = stage.client.fetch(Route::to(1), &partition, base_offset, Isolation::Uncommitted).await;
+        assert_eq!(read.err(), Some(ResponseError::KafkaStorageError));
+        cluster.sleep_ms(pause_ms).await;
+        stage.wait_for_leader(&partition, leader).await;
+    }
+    assert!(cluster.within_ms(30_000, || has_former_log(&cluster, 1)).await, "broker 1 keeps its log");
+    cluster.disk(1).remove_fault(bad_sector);
+    let is_copied = || is_in_isr(&cluster, &partition, 1) && !has_former_log(&cluster, 1);
+    assert!(cluster.within_ms(30_000, is_copied).await, "broker 1 is not copied again");
 }
 
 /// No follower could copy past the damage, so `acks=all` was refused for good.

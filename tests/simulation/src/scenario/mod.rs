@@ -266,6 +266,7 @@ scenarios! {
         standing::records_that_compaction_has_removed_are_not_served => None,
         damage::a_coordinator_that_cannot_load_its_log_hands_over => None,
         damage::followers_do_not_skip_a_damaged_transaction_marker => None,
+        damage::a_leader_whose_disk_cannot_read_a_segment_hands_over_and_is_copied_again => None,
         damage::a_leader_that_lacks_a_segment_hands_over_and_is_copied_again => None,
         damage::followers_pass_the_damage_of_the_last_isr_member_once_no_replica_has_those_records => None,
         tiered::a_replica_that_restarts_from_the_store_serves_all_and_knows_duplicates => Some(canary::Canary::StoreLosesWrites),
