@@ -65,9 +65,9 @@ pub async fn a_leader_whose_disk_cannot_read_a_segment_hands_over_and_is_copied_
     stage.wait_for_leader(&partition, 1).await;
     cluster.sleep_ms(500).await;
     let unreadable = Fault::error(Errno::EIO).on(OpKind::Read).path(&path.to_string_lossy());
-    let bad_sector = cluster.disk(1).inject(unreadable);
+    let (bad_sector, mut client) = (cluster.disk(1).inject(unreadable), Client::new(&cluster));
     for (pause_ms, leader) in [(3_000, 1), (0, 2)] {
-        let read = stage.client.fetch(Route::to(1), &partition, base_offset, Isolation::Uncommitted).await;
+        let read = client.fetch(Route::to(1), &partition, base_offset, Isolation::Uncommitted).await;
         assert_eq!(read.err(), Some(ResponseError::KafkaStorageError));
         cluster.sleep_ms(pause_ms).await;
         stage.wait_for_leader(&partition, leader).await;
