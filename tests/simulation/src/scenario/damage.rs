@@ -64,6 +64,7 @@ pub async fn a_leader_whose_disk_cannot_read_a_segment_hands_over_and_is_copied_
     eventually(&mut stage.client, "an election", async |client| client.elect_preferred_leaders().await).await;
     stage.wait_for_leader(&partition, 1).await;
     cluster.sleep_ms(500).await;
+    let damaged = Rc::downgrade(&cluster.log(1, &partition).expect("a replica"));
     let unreadable = Fault::error(Errno::EIO).on(OpKind::Read).path(&path.to_string_lossy());
     let (bad_sector, mut client) = (cluster.disk(1).inject(unreadable), Client::new(&cluster));
     for (pause_ms, leader) in [(3_000, 1), (0, 2)] {
@@ -72,7 +73,8 @@ pub async fn a_leader_whose_disk_cannot_read_a_segment_hands_over_and_is_copied_
         cluster.sleep_ms(pause_ms).await;
         stage.wait_for_leader(&partition, leader).await;
     }
-    assert!(cluster.within_ms(30_000, || has_former_log(&cluster, 1)).await, "broker 1 keeps its log");
+    let has_new_log = || cluster.log(1, &partition).is_some_and(|log| Rc::as_ptr(&log) != damaged.as_ptr());
+    assert!(cluster.within_ms(30_000, has_new_log).await, "broker 1 keeps its log");
     cluster.disk(1).remove_fault(bad_sector);
     let is_copied = || is_in_isr(&cluster, &partition, 1) && !has_former_log(&cluster, 1);
     assert!(cluster.within_ms(30_000, is_copied).await, "broker 1 is not copied again");
