@@ -186,7 +186,7 @@ def covered(rig: Rig) -> None:
     (late / "data").mkdir(parents=True)
     run("mount", "--bind", late, rig.disk)
     try:
-        await_true("the broker exits", lambda: rig.server.process.poll() == 1)
+        await_true("the broker exits", lambda: rig.server.process is not None and rig.server.process.poll() == 1)
     finally:
         run("umount", rig.disk)
     if any((late / "data").iterdir()) or not events(rig.server.log.read_text(errors="replace"), "event=log_dir_replaced"):

@@ -62,14 +62,18 @@ impl ControllerChannel {
 
 /// The result of an `exchange` with the controller, unless another one is elected first. One that is frozen or cut off would hold the
 /// request for its whole timeout.
-pub(super) async fn unless_replaced<T>(
+pub(super) fn unless_replaced<T>(
     member: &ClusterMember,
     exchange: impl Future<Output = io::Result<T>>,
-) -> io::Result<T> {
-    let addressed = member.metadata.image().controller();
-    let is_replaced = || member.metadata.image().controller() != addressed;
-    let response = abandon_if(&member.io, CONTROLLER_CHANGE_CHECK_INTERVAL, is_replaced, exchange).await;
-    response.unwrap_or_else(|| Err(io::Error::other("another controller has been elected")))
+) -> impl Future<Output = io::Result<T>> {
+    // Its future is large, and each one around it would hold another copy.
+    let exchange = Box::pin(exchange);
+    async move {
+        let addressed = member.metadata.image().controller();
+        let is_replaced = || member.metadata.image().controller() != addressed;
+        let response = abandon_if(&member.io, CONTROLLER_CHANGE_CHECK_INTERVAL, is_replaced, exchange).await;
+        response.unwrap_or_else(|| Err(io::Error::other("another controller has been elected")))
+    }
 }
 
 /// The block of producer ids that the controller has allocated to this broker.

@@ -263,14 +263,16 @@ impl<S: StateMachine> CoordinatorRuntime<S> {
 
     /// The result of an `exchange` with another broker, unless that one `is_replaced` first. One that is frozen or cut off would hold the
     /// request for its whole timeout.
-    pub(crate) async fn unless_replaced<T>(
+    pub(crate) fn unless_replaced<T>(
         &self,
         is_replaced: impl Fn() -> bool,
         exchange: impl Future<Output = std::io::Result<T>>,
-    ) -> std::io::Result<T> {
-        let response =
-            abandon_if(&self.io, REPLACEMENT_CHECK_INTERVAL, is_replaced, Box::pin(exchange)).await;
-        response.unwrap_or_else(|| Err(std::io::Error::other("another broker has taken over")))
+    ) -> impl Future<Output = std::io::Result<T>> {
+        // Its future is large, and each one around it would hold another copy.
+        let response = abandon_if(&self.io, REPLACEMENT_CHECK_INTERVAL, is_replaced, Box::pin(exchange));
+        async {
+            response.await.unwrap_or_else(|| Err(std::io::Error::other("another broker has taken over")))
+        }
     }
 
     /// A partition in any load state.
