@@ -384,6 +384,13 @@ impl Cluster {
         shards.is_some_and(|shards| shards.iter().all(|shard| shard.metrics.not_ready().is_none()))
     }
 
+    /// Whether a running broker has found one of its disks to be slow, and so may hand over by itself.
+    pub fn has_slow_disk(&self, id: i32) -> bool {
+        let shards = self.machine(id).borrow().process.as_ref().map(BrokerProcess::shards);
+        let mut volumes = shards.iter().flatten().flat_map(|shard| shard.storage.volumes());
+        volumes.any(|volume| volume.disk_space.delays().pulse().is_slow())
+    }
+
     pub fn log(&self, id: i32, partition: &Partition) -> Option<Rc<Log>> {
         self.logs(id).into_iter().find(|log| log.name() == partition)
     }

@@ -91,9 +91,9 @@ async fn write_as(
             cluster.history.borrow_mut().refuse(&records, "NOT_ENOUGH_REPLICAS")
         }
         // A real producer would resend the batch, which duplicates it if it was stored. A leader with a
-        // failing disk steps down by itself.
+        // failing or slow disk steps down by itself.
         Err(ResponseError::NotLeaderOrFollower)
-            if has_led_throughout() && !cluster.plan.has_disk_faults() =>
+            if has_led_throughout() && !cluster.plan.has_disk_faults() && !cluster.has_slow_disk(broker) =>
         {
             cluster
                 .history
