@@ -181,3 +181,10 @@ fn a_log_behaves_like_a_list_of_batches() {
         (0..OPERATIONS).for_each(|_| model.step());
     });
 }
+
+/// In this seed, a small fetch copies ahead while a trusted batch ends in a page that the next chunk has yet to write.
+#[test]
+fn a_copy_for_small_fetches_ends_with_the_written_bytes() {
+    let mut model = Model::new(1_187_200_619);
+    (0..OPERATIONS).for_each(|_| model.step());
+}

@@ -182,7 +182,9 @@ impl ColdReader {
             return Ok(Some(piece));
         }
         let Some(extended) = self.copies.extend(key, wanted) else { return Ok(None) };
-        let copy = self.copy_trusted(segment, &extended, true).await?;
+        // A span may reach into a page that is not written yet.
+        let written = extended.start..extended.end.min(segment.valid);
+        let copy = self.copy_trusted(segment, &written, true).await?;
         Ok(copy.map(|copy| self.copies.add(key, &copy, wanted, self.io.cached_now())))
     }
 
