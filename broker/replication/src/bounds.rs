@@ -24,9 +24,8 @@ pub(crate) const CATCH_UP_BYTES: i32 = 1 << 20;
 /// How long `acks=all` waits for a throttled follower outside the ISR after that has last caught up. It exceeds a fetch's usual wait.
 pub(crate) const THROTTLED_JOIN_WAIT: Duration = Duration::from_secs(1);
 
-/// A read error of the device counts as damage if it recurs within this range of times. A cloud volume may fail a request just once.
-pub(crate) const READ_ERROR_RECURRENCE: std::ops::Range<Duration> =
-    Duration::from_secs(1)..Duration::from_secs(300);
+/// How much a leader reads from where its disk has failed, to learn that it works again. It exceeds a fetch of default size.
+pub(crate) const RECHECKED_BYTES: usize = 64 << 20;
 
 /// How long a throttled partition is left out of fetch requests.
 pub(crate) const THROTTLED_BACKOFF: Duration = Duration::from_millis(200);

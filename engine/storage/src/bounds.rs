@@ -115,3 +115,10 @@ pub const OLD_ENTRIES_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// For how long after a fetch of a follower that is catching up the cleaner keeps tombstones and transaction markers.
 pub(crate) const TOMBSTONES_KEPT_FOR_FOLLOWER: Duration = Duration::from_secs(10);
+
+/// A read that the device fails counts as damage if it fails again within this range of times.
+pub const READ_FAILURE_RECURRENCE: std::ops::Range<Duration> =
+    Duration::from_secs(1)..Duration::from_secs(300);
+
+/// How many failed reads a shard remembers. Further ones count once those are forgotten.
+pub const READ_FAILURES_MAX: usize = 4096;

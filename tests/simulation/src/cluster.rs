@@ -366,6 +366,13 @@ impl Cluster {
         shards.iter().flatten().any(|shard| shard.storage.standing(log.id()).is_trimmed(log.log_start()))
     }
 
+    /// Whether a running broker knows that its log is corrupt or unreadable.
+    pub fn is_damaged(&self, id: i32, partition: &Partition) -> bool {
+        let Some(log) = self.log(id, partition) else { return false };
+        let shards = self.machine(id).borrow().process.as_ref().map(BrokerProcess::shards);
+        shards.iter().flatten().any(|shard| shard.storage.standing(log.id()).damaged_at.is_some())
+    }
+
     /// The logs that a running broker has open.
     pub fn logs(&self, id: i32) -> Vec<Rc<Log>> {
         let shards = self.machine(id).borrow().process.as_ref().map(BrokerProcess::shards);

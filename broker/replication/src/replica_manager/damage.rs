@@ -14,7 +14,7 @@ use thalweg_engine_core::unit::Offset;
 use thalweg_protocol::batch::BatchView;
 
 use super::{ReplicaManager, comparison};
-use crate::bounds::READ_ERROR_RECURRENCE;
+use crate::bounds::RECHECKED_BYTES;
 use crate::leadership::Assignment;
 
 /// The first corruption that a read has found in a log.
@@ -22,6 +22,8 @@ pub(super) struct Damage {
     /// Negative if it is unknown.
     offset: i64,
     description: String,
+    /// The device has failed the read, which may pass.
+    is_unreadable: bool,
     /// What has been logged of the followers' attempts to get past the damage.
     logged: HashSet<String>,
 }
@@ -32,7 +34,12 @@ impl ReplicaManager {
         if !self.replicates() || self.damage_of(id).is_some() {
             return;
         }
-        let damage = Damage { offset, description: corruption.to_string(), logged: HashSet::new() };
+        let damage = Damage {
+            offset,
+            description: corruption.to_string(),
+            is_unreadable: false,
+            logged: HashSet::new(),
+        };
         self.damage.borrow_mut().insert(id, damage);
         if offset < 0 {
             return;
@@ -56,20 +63,45 @@ impl ReplicaManager {
             ReadError::Corrupt(corruption) => {
                 self.report_corruption(id, if offset < 0 { corruption.offset } else { offset }, corruption);
             }
-            ReadError::Io(failure) if failure.is_damage() && self.has_read_error_recurred(id) => {
-                self.report_corruption(id, offset, &unreadable(failure));
+            ReadError::Io(failure) if self.storage.is_lasting_damage(offset, failure) => {
+                self.report_unreadable(id, offset, failure);
             }
             _ => (),
         }
     }
 
-    fn has_read_error_recurred(&self, id: PartitionId) -> bool {
-        let (now, mut errors) = (self.io.now(), self.first_read_errors.borrow_mut());
-        let first = errors.entry(id).or_insert(now);
-        if now.since(*first) >= READ_ERROR_RECURRENCE.end {
-            *first = now;
+    fn report_unreadable(&self, id: PartitionId, offset: i64, failure: &IoFailure) {
+        if self.damage_of(id).is_none() {
+            let what = format!("the disk cannot read it: {}", failure.source);
+            self.report_corruption(id, offset, &Corruption::of_file(failure.path.clone(), what));
+            self.damage.borrow_mut().entry(id).and_modify(|damage| damage.is_unreadable = true);
         }
-        READ_ERROR_RECURRENCE.contains(&now.since(*first))
+    }
+
+    /// The unreadable logs that this broker goes on leading, because no other replica can take them.
+    pub(super) fn unreadable_leaders(&self) -> Vec<PartitionId> {
+        let is_last = |id| self.with_leadership(id, |leadership| leadership.maximal_isr().count()) == Some(1);
+        let damage = self.damage.borrow();
+        damage
+            .iter()
+            .filter(|(id, damage)| damage.is_unreadable && is_last(**id))
+            .map(|(id, _)| *id)
+            .collect()
+    }
+
+    /// Forgets the damage if the disk reads those records again. An outage of all replicas' volumes would otherwise leave none to copy from.
+    pub(super) async fn recheck_unreadable(&self, id: PartitionId) {
+        let offset = self.damage.borrow().get(&id).map(|damage| damage.offset);
+        let (Some(log), Some(offset)) = (self.storage.log(id), offset) else { return };
+        if is_readable(&log, offset.max(log.local_start().get())).await && self.is_leader(id) {
+            tracing::info!(event = "replica_readable", "The disk reads the log of {} again.", log.name());
+            self.forget_damage(id).await;
+        }
+    }
+
+    async fn forget_damage(&self, id: PartitionId) {
+        self.damage.borrow_mut().remove(&id);
+        self.storage.raise_standing(id, |standing| Standing { damaged_at: None, ..standing }).await;
     }
 
     /// Checks a successful read from `offset`. The only replica of a partition skips a missing segment, as Kafka does.
@@ -145,7 +177,6 @@ impl ReplicaManager {
     /// The log that they were about is gone.
     pub(super) fn forget_defects(&self, id: PartitionId) {
         self.damage.borrow_mut().remove(&id);
-        self.first_read_errors.borrow_mut().remove(&id);
         self.fetchers.stuck.borrow_mut().remove(&id);
         self.steps.borrow_mut().remove(&id);
     }
@@ -172,18 +203,26 @@ impl ReplicaManager {
                     return self.report_corruption(id, offset, &corruption);
                 }
                 Err(ReadError::Io(failure)) if failure.is_damage() => {
-                    return self.report_corruption(id, offset, &unreadable(&failure));
+                    return self.report_unreadable(id, offset, &failure);
                 }
                 Err(_) => return,
             }
         }
-        self.damage.borrow_mut().remove(&id);
-        self.storage.raise_standing(id, |standing| Standing { damaged_at: None, ..standing }).await;
+        self.forget_damage(id).await;
     }
 }
 
-fn unreadable(failure: &IoFailure) -> Corruption {
-    Corruption::of_file(failure.path.clone(), format!("the disk cannot read it: {}", failure.source))
+async fn is_readable(log: &Rc<Log>, mut offset: i64) -> bool {
+    let mut bytes = 0;
+    while bytes < RECHECKED_BYTES {
+        let request = ReadRequest { offset, max_bytes: 1 << 20, at_least_one: true, once: true };
+        match log.read_isolated(request, Isolation::Replica).await {
+            Ok(slice) if slice.total_bytes == 0 => break,
+            Ok(slice) => (offset, bytes) = (slice.next_offset, bytes + slice.total_bytes),
+            Err(_) => return false,
+        }
+    }
+    true
 }
 
 /// The offset after the damage at `offset`, or the reason why followers must not skip it. `holders` may have the damaged records.

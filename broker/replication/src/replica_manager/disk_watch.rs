@@ -12,11 +12,12 @@ use super::{ReplicaManager, eligibility, metadata_role};
 use crate::bounds::DISK_CHECK_INTERVAL;
 
 impl ReplicaManager {
-    /// Confirms the damage that the cleaner has found, and finishes copies. Both use the disk, so the watch does not wait for them.
+    /// Confirms the damage that the cleaner has found, reads unreadable logs again, and finishes copies. All use the disk, so the watch does not wait for them.
     fn check_logs(self: &Rc<Self>) {
         let mut suspects = self.storage.partitions_with(|standing| standing.damaged_at.is_some());
         suspects.retain(|id| self.table.get(*id).is_some() && self.damage_of(*id).is_none());
-        if suspects.is_empty() && self.storage.partitions_with_aside().is_empty()
+        let unreadable = self.unreadable_leaders();
+        if suspects.is_empty() && unreadable.is_empty() && self.storage.partitions_with_aside().is_empty()
             || self.is_checking_logs.replace(true)
         {
             return;
@@ -25,6 +26,9 @@ impl ReplicaManager {
         let check = async move {
             for id in suspects {
                 replicas.recall_damage(id).await;
+            }
+            for id in unreadable {
+                replicas.recheck_unreadable(id).await;
             }
             replicas.finish_copies().await;
             replicas.is_checking_logs.set(false);

@@ -25,7 +25,6 @@ use std::sync::Arc;
 
 use thalweg_config::BrokerConfig;
 use thalweg_engine_core::id::{ByPartition, PartitionId, TopicPartition};
-use thalweg_engine_core::io::Monotonic;
 use thalweg_engine_core::reactor::sync::Notify;
 use thalweg_metadata::{ControlPlane, Metadata};
 use thalweg_net::Connector;
@@ -102,8 +101,6 @@ pub struct ReplicaManager {
     disk_waits: SlowWaits,
     /// The corruption that reads have found in logs. An entry outlasts a StopReplica that keeps the log.
     damage: RefCell<ByPartition<Damage>>,
-    /// When the device has first failed a read of each log, among its recent failures.
-    first_read_errors: RefCell<ByPartition<Monotonic>>,
 }
 
 impl Deref for ReplicaManager {
@@ -163,7 +160,6 @@ impl ReplicaManager {
             deferred_roles: RefCell::default(),
             disk_waits: SlowWaits::default(),
             damage: RefCell::default(),
-            first_read_errors: RefCell::default(),
         })
     }
 

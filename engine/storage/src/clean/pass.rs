@@ -29,7 +29,10 @@ pub(crate) enum CleanError {
     Io(#[from] IoFailure),
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// The log has a corrupt segment, and is not compacted again until a restart.
+    /// The read of the batch at `offset` has failed.
+    #[error("{failure}")]
+    Unreadable { offset: Offset, failure: IoFailure },
+    /// The log has a corrupt segment, so the cleaner skips it from now on.
     #[error(
         "{0}. The log is not compacted until it has been copied again from another replica. Without one, repair the segment and restart the broker"
     )]

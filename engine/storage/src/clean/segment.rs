@@ -114,7 +114,8 @@ impl SegmentReader {
     async fn at_position(&mut self, len: usize) -> Result<Bytes, CleanError> {
         let held = self.window_start..self.window_start + self.window.len() as u64;
         if self.position < held.start || self.position + len as u64 > held.end {
-            self.load(len).await?;
+            let offset = self.previous_end.max(self.log.local_start());
+            self.load(len).await.map_err(|failure| CleanError::Unreadable { offset, failure })?;
         }
         let start = usize::try_from(self.position - self.window_start).unwrap_or(usize::MAX);
         if start + len > self.window.len() {

@@ -4,7 +4,6 @@ use std::collections::{HashMap, HashSet};
 use std::rc::{Rc, Weak};
 
 use thalweg_engine_format::unit::Offset;
-use thalweg_engine_io::error::ReadError;
 use thalweg_engine_io::id::PartitionId;
 use thalweg_engine_io::reactor::sync::Latch;
 use thalweg_engine_journal::journal::standing::Standing;
@@ -146,10 +145,10 @@ impl Storage {
             Err(CleanError::Uncleanable(corruption)) if corruption.offset >= 0 => {
                 Some(Offset::new(corruption.offset))
             }
-            Err(CleanError::Io(failure) | CleanError::Read(ReadError::Io(failure)))
-                if failure.is_damage() =>
+            Err(CleanError::Unreadable { offset, failure })
+                if self.is_lasting_damage(offset.get(), failure) =>
             {
-                Some(log.local_start())
+                Some(*offset)
             }
             _ => None,
         };

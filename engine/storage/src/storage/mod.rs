@@ -12,6 +12,7 @@ mod creation;
 mod indexes;
 mod maintenance;
 mod prefetch;
+mod read_failures;
 mod relocate;
 mod removal;
 mod shutdown;
@@ -100,6 +101,7 @@ pub struct Storage {
     asides: RefCell<HashMap<PartitionId, aside::Aside>>,
     /// See [`keep_tombstones`](Self::keep_tombstones).
     tombstones_kept: RefCell<HashMap<PartitionId, thalweg_engine_io::io::Monotonic>>,
+    read_failures: RefCell<read_failures::ReadFailures>,
     /// Allows one compaction at a time.
     cleaning: Semaphore,
     /// Allows one move between log directories at a time.
@@ -160,6 +162,7 @@ impl Storage {
             standings: standings::Standings::default(),
             asides: RefCell::default(),
             tombstones_kept: RefCell::default(),
+            read_failures: RefCell::default(),
             cleaning: Semaphore::new(1),
             relocating: Semaphore::new(1),
             interrupted: RefCell::new(seed.relocations),

@@ -15,7 +15,7 @@ use crate::check;
 use crate::client::{Client, Isolation, Route};
 use crate::cluster::Cluster;
 use crate::history::Partition;
-use crate::workload::{admin, eventually};
+use crate::workload::{COMPACTED_SETTINGS, admin, create_topic, eventually};
 
 /// Stops broker 1. Returns the path of its second segment, and the base offsets of that and the next.
 async fn second_segment(cluster: &Cluster, partition: &Partition) -> (PathBuf, [i64; 2]) {
@@ -77,6 +77,60 @@ pub async fn a_leader_whose_disk_cannot_read_a_segment_hands_over_and_is_copied_
     assert!(cluster.within_ms(30_000, has_new_log).await, "broker 1 keeps its log");
     cluster.disk(1).remove_fault(bad_sector);
     let is_copied = || is_in_isr(&cluster, &partition, 1) && !has_former_log(&cluster, 1);
+    assert!(cluster.within_ms(30_000, is_copied).await, "broker 1 is not copied again");
+}
+
+/// It stayed damaged until a restart, and no damaged follower could copy from it.
+pub async fn the_last_isr_member_forgets_read_errors_that_have_passed(mut stage: Stage) {
+    let (partition, cluster) = (stage.partition(&[1, 2, 3]).await, Rc::clone(&stage.cluster));
+    cluster.stop(2).await;
+    cluster.stop(3).await;
+    let (path, [base_offset, _]) = second_segment(&cluster, &partition).await;
+    cluster.start(1);
+    stage.wait_for_leader(&partition, 1).await;
+    cluster.sleep_ms(3_000).await;
+    let outage = Fault::error(Errno::EIO).on(OpKind::Read).path(&path.to_string_lossy());
+    let outage = cluster.disk(1).inject(outage);
+    for _ in 0..2 {
+        let read =
+            Client::new(&cluster).fetch(Route::to(1), &partition, base_offset, Isolation::Uncommitted).await;
+        assert_eq!(read.err(), Some(ResponseError::KafkaStorageError));
+        cluster.sleep_ms(3_000).await;
+    }
+    let is_damaged = || cluster.is_damaged(1, &partition);
+    assert!(is_damaged(), "the failures do not count");
+    cluster.disk(1).remove_fault(outage);
+    assert!(cluster.within_ms(5_000, || !is_damaged()).await, "the log stays damaged");
+}
+
+pub async fn compaction_takes_a_replica_for_damaged_only_if_its_reads_keep_failing(mut stage: Stage) {
+    let cluster = Rc::clone(&stage.cluster);
+    let partition = create_topic(&cluster, "t", &[vec![2, 1, 3]], &COMPACTED_SETTINGS).await.remove(0);
+    stage.write_row(&partition, 0, Some(0)).await;
+    let directory = cluster.log(1, &partition).expect("a replica").directory();
+    let path = directory.join(format!("{:020}.log", 0));
+    let unreadable = || Fault::error(Errno::EIO).on(OpKind::Read).path(&path.to_string_lossy());
+    cluster.disk(1).inject(unreadable().nth(1));
+    for row in 1..100 {
+        stage.write_row(&partition, row % 5, Some(row)).await;
+        cluster.sleep_ms(100).await;
+        assert!(!cluster.is_damaged(1, &partition) && !has_former_log(&cluster, 1), "one failure counts");
+    }
+    let bad_sector = cluster.disk(1).inject(unreadable());
+    for row in 100.. {
+        if cluster.is_damaged(1, &partition) || has_former_log(&cluster, 1) {
+            break;
+        }
+        assert!(row < 250, "lasting failures do not count");
+        stage.write_row(&partition, row % 5, Some(row)).await;
+        cluster.sleep_ms(100).await;
+    }
+    cluster.disk(1).remove_fault(bad_sector);
+    let is_copied = || {
+        !cluster.is_damaged(1, &partition)
+            && is_in_isr(&cluster, &partition, 1)
+            && !has_former_log(&cluster, 1)
+    };
     assert!(cluster.within_ms(30_000, is_copied).await, "broker 1 is not copied again");
 }
 

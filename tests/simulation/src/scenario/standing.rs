@@ -13,7 +13,7 @@ use crate::history::Partition;
 use crate::workload::{COMPACTED_SETTINGS, create_topic, eventually, producer};
 
 impl Stage {
-    async fn write_row(&mut self, partition: &Partition, row: u8, value: Option<u8>) {
+    pub(super) async fn write_row(&mut self, partition: &Partition, row: u8, value: Option<u8>) {
         let write = async |client: &mut Client| producer::write_row(client, partition, row, value).await;
         eventually(&mut self.client, "a write", write).await;
     }
