@@ -72,9 +72,6 @@ pub(crate) const ELECTION_DELAY_AFTER_EXPIRY: Duration = Duration::from_secs(2);
 /// first for as long.
 pub(crate) const DEPOSITION_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often a request to the controller checks whether another one has been elected.
-pub(crate) const CONTROLLER_CHANGE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
-
 /// How long after a failover the controller first checks the leader imbalance, as in Kafka.
 pub(crate) const FIRST_REBALANCE_AFTER: Duration = Duration::from_secs(5);
 

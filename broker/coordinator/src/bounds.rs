@@ -26,7 +26,7 @@ pub(crate) const LOAD_READ_BYTES: usize = 1 << 20;
 
 const _: () = assert!(BATCH_BYTES <= LOAD_READ_BYTES);
 
-/// How often a request to another broker checks whether that one has been replaced.
+/// How often a request that waits for its transaction checks whether this coordinator has been replaced.
 pub(crate) const REPLACEMENT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How often a waiting JoinGroup or SyncGroup checks whether this broker is cut off from its cluster.

@@ -58,4 +58,7 @@ pub const DISPOSED_ENTRIES_MIN: usize = 2000;
 pub const DISPOSAL_IDLE_MAX: Duration = Duration::from_secs(5);
 
 /// How often [slow waits](crate::SlowWaits) are asked whether they give up.
-pub(crate) const SLOW_WAIT_CHECK_INTERVAL: std::time::Duration = std::time::Duration::from_millis(100);
+pub(crate) const SLOW_WAIT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How often a request to another broker checks whether that one has been replaced.
+pub(crate) const REPLACEMENT_CHECK_INTERVAL: std::time::Duration = std::time::Duration::from_millis(50);

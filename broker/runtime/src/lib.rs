@@ -36,7 +36,7 @@ mod turns;
 
 use thalweg_workspace_hack as _;
 
-pub use abandon::abandon_if;
+pub use abandon::{abandon_if, unless_replaced};
 pub use blocking::{BlockingWorker, run_blocking};
 pub use call::{ShardGroup, by_shard, call_on, long_call_on, on_all_shards, scatter};
 pub use detached::detached_call_on;

@@ -17,14 +17,13 @@ use thalweg_lifecycle::take_producer_ids;
 use thalweg_metadata::{Creation, CreationError, CreationFault, TopicSpec};
 use thalweg_net::Peer;
 use thalweg_protocol::control::ControlledShutdownRequest;
-use thalweg_runtime::abandon_if;
 
 use super::fencing::broker_epoch_on;
 use super::member::ClusterMember;
 use super::outage::abandon_if_down;
 use crate::bounds::{
     CLIENT_WAIT_MAX, CONTROLLED_SHUTDOWN_ATTEMPTS, CONTROLLED_SHUTDOWN_BACKOFF, CONTROLLER_BACKOFF,
-    CONTROLLER_CHANGE_CHECK_INTERVAL, CONTROLLER_REQUEST_TIMEOUT,
+    CONTROLLER_REQUEST_TIMEOUT,
 };
 
 /// The error code of a successful response.
@@ -60,20 +59,17 @@ impl ControllerChannel {
     }
 }
 
-/// The result of an `exchange` with the controller, unless another one is elected first. One that is frozen or cut off would hold the
-/// request for its whole timeout.
+/// The result of an `exchange` with the controller, unless another one is elected first.
 pub(super) fn unless_replaced<T>(
     member: &ClusterMember,
     exchange: impl Future<Output = io::Result<T>>,
 ) -> impl Future<Output = io::Result<T>> {
-    // Its future is large, and each one around it would hold another copy.
-    let exchange = Box::pin(exchange);
-    async move {
-        let addressed = member.metadata.image().controller();
-        let is_replaced = || member.metadata.image().controller() != addressed;
-        let response = abandon_if(&member.io, CONTROLLER_CHANGE_CHECK_INTERVAL, is_replaced, exchange).await;
-        response.unwrap_or_else(|| Err(io::Error::other("another controller has been elected")))
-    }
+    let addressed = member.metadata.image().controller();
+    thalweg_runtime::unless_replaced(
+        &member.io,
+        move || member.metadata.image().controller() != addressed,
+        exchange,
+    )
 }
 
 /// The block of producer ids that the controller has allocated to this broker.

@@ -25,13 +25,12 @@ use thalweg_metadata::{ControlPlane, InternalTopic, Metadata};
 use thalweg_protocol::batch::BatchView;
 use thalweg_replication::ReplicaManager;
 use thalweg_runtime::budget::MemoryBudget;
-use thalweg_runtime::{LogLimiter, Shard, abandon_if, call_on};
+use thalweg_runtime::{LogLimiter, Shard, call_on};
 
 pub(crate) use partition::{LoadState, Partition, StoreError, TransactionalWriter};
 pub(crate) use record_set::{RecordSet, TOPIC_ID_HEADER};
 pub(crate) use timer::{Timer, Timers};
 
-use crate::bounds::REPLACEMENT_CHECK_INTERVAL;
 use crate::placement::partition_of;
 
 /// The behaviour that is specific to one kind of coordinator. The implementing type holds the state that all
@@ -259,20 +258,6 @@ impl<S: StateMachine> CoordinatorRuntime<S> {
             work(owner, partition).await
         });
         call.await.unwrap_or_else(|_gone| Err(Unavailable::NotAvailable.into()))
-    }
-
-    /// The result of an `exchange` with another broker, unless that one `is_replaced` first. One that is frozen or cut off would hold the
-    /// request for its whole timeout.
-    pub(crate) fn unless_replaced<T>(
-        &self,
-        is_replaced: impl Fn() -> bool,
-        exchange: impl Future<Output = std::io::Result<T>>,
-    ) -> impl Future<Output = std::io::Result<T>> {
-        // Its future is large, and each one around it would hold another copy.
-        let response = abandon_if(&self.io, REPLACEMENT_CHECK_INTERVAL, is_replaced, Box::pin(exchange));
-        async {
-            response.await.unwrap_or_else(|| Err(std::io::Error::other("another broker has taken over")))
-        }
     }
 
     /// A partition in any load state.

@@ -119,18 +119,21 @@ impl ShareCoordinator {
             let key = |&(topic, partition): &_| ShareKey { group: group.clone(), topic, partition };
             let is_replaced = || !operations.keys().any(|one| self.is_coordinated_by(&key(one), *broker));
             let exchange = message::exchange(&self, *broker, group, &operations);
-            let results = self
-                .unless_replaced(|| self.replicas.is_cut_from(*broker) || is_replaced(), exchange)
-                .await
-                .unwrap_or_else(|error| {
-                    if let Some(suppressed) = FAILURES.due(broker.to_string(), self.io.cached_now()) {
-                        tracing::warn!(
-                            suppressed,
-                            "Failed to reach the share coordinator on broker {broker}: {error}"
-                        );
-                    }
-                    BTreeMap::new()
-                });
+            let results = thalweg_runtime::unless_replaced(
+                &self.io,
+                || self.replicas.is_cut_from(*broker) || is_replaced(),
+                exchange,
+            )
+            .await
+            .unwrap_or_else(|error| {
+                if let Some(suppressed) = FAILURES.due(broker.to_string(), self.io.cached_now()) {
+                    tracing::warn!(
+                        suppressed,
+                        "Failed to reach the share coordinator on broker {broker}: {error}"
+                    );
+                }
+                BTreeMap::new()
+            });
             for (partition, reply) in replies {
                 let result = results.get(&partition).cloned();
                 reply.send(result.unwrap_or(Err(StateError::NO_RESPONSE)));

@@ -132,7 +132,7 @@ async fn send(
     // A leader that stays must not get a marker twice, because the late one could end the producer's next transaction.
     let is_replaced =
         || !Route::new(&transactions.metadata.image(), targets.to_vec()).by_leader.contains_key(&leader);
-    match transactions.unless_replaced(is_replaced, sent).await {
+    match thalweg_runtime::unless_replaced(&transactions.io, is_replaced, sent).await {
         Ok(response) => targets.iter().filter(|target| !is_written(&response, target)).cloned().collect(),
         Err(error) => {
             tracing::debug!("Failed to send a transaction marker to broker {leader}: {error}. Retrying.");

@@ -123,9 +123,12 @@ async fn send(
             .iter()
             .all(|one| remote_coordinator(transactions, &one.transactional_id) != Some(broker))
     };
-    let response: std::io::Result<Option<AddPartitionsToTxnResponse>> = transactions
-        .unless_replaced(|| transactions.replicas.is_cut_from(broker) || is_replaced(), sent)
-        .await;
+    let response: std::io::Result<Option<AddPartitionsToTxnResponse>> = thalweg_runtime::unless_replaced(
+        &transactions.io,
+        || transactions.replicas.is_cut_from(broker) || is_replaced(),
+        sent,
+    )
+    .await;
     match response {
         Ok(None) if request.transactions.iter().all(|transaction| transaction.verify_only) => {
             Ok(Missing::new())
