@@ -8,8 +8,8 @@ use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use thalweg_engine_core::reactor::explain_thread_failure;
 
@@ -19,10 +19,14 @@ use thalweg_engine_core::reactor::explain_thread_failure;
 /// If a directory or the mount table cannot be opened, or no thread can be started.
 pub(super) fn watch(dirs: &[PathBuf]) -> io::Result<()> {
     // Each change of the mounts is an exceptional condition of this file (proc_pid_mounts(5)).
-    let table = File::open("/proc/self/mounts")?;
-    let held = dirs.iter().map(|dir| Ok((dir.clone(), File::open(dir)?))).collect::<io::Result<Vec<_>>>()?;
+    let table = open("/proc/self/mounts".as_ref())?;
+    let held = dirs.iter().map(|dir| Ok((dir.clone(), open(dir)?))).collect::<io::Result<Vec<_>>>()?;
     let started = std::thread::Builder::new().name("mounts".to_owned()).spawn(move || {
-        while let Ok(_) | Err(Errno::EINTR) = poll(&mut [PollFd::new(table.as_fd(), PollFlags::POLLPRI)], PollTimeout::NONE) {
+        loop {
+            // With a valid file, it fails only for a signal or a lack of memory. Both pass.
+            if poll(&mut [PollFd::new(table.as_fd(), PollFlags::POLLPRI)], PollTimeout::NONE).is_err() {
+                std::thread::sleep(Duration::from_millis(10));
+            }
             if let Some((dir, _)) = held.iter().find(|(dir, opened)| is_replaced(dir, opened)) {
                 tracing::error!(
                     event = "log_dir_replaced",
@@ -35,6 +39,12 @@ pub(super) fn watch(dirs: &[PathBuf]) -> io::Result<()> {
         }
     });
     started.map(drop).map_err(explain_thread_failure)
+}
+
+fn open(path: &Path) -> io::Result<File> {
+    File::open(path).map_err(|error| {
+        io::Error::other(format!("{}: {error}. Make it readable for the broker's user", path.display()))
+    })
 }
 
 /// A directory that is only gone, or has failed, is left to the engine, which goes on with the others.
