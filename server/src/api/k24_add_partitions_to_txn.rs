@@ -85,6 +85,7 @@ async fn add(
     if !all_known || !requested.topics.iter().all(|topic| may_write(&topic.name)) {
         return build_response(&requested.topics, |topic, index| match is_known(topic, index) {
             _ if !may_write(&topic.name) => ResponseError::TopicAuthorizationFailed.code(),
+            _ if services.transactions.is_cut_off() => ResponseError::NotCoordinator.code(),
             true => ResponseError::OperationNotAttempted.code(),
             false => ResponseError::UnknownTopicOrPartition.code(),
         });

@@ -75,7 +75,7 @@ pub enum RequestError {
     /// Makes Kafka's controller retry, which it does after a lost connection but never after an error code.
     #[error("the broker is shutting down or cannot read ZooKeeper; the controller will repeat its request")]
     Unavailable,
-    /// Any broker can handle this request, so the client turns to another.
+    /// No error code would send the client to another broker.
     #[error("this broker is cut off from its cluster. The client should ask another broker")]
     CutOff,
     /// The response could not be encoded, which is a bug in the server.

@@ -88,6 +88,7 @@ impl Access {
         let Some(rules) = &self.0 else { return true };
         let is_allowed = rules.allow(operation, kind, name);
         if !is_allowed {
+            rules.who.denials.update(|count| count.wrapping_add(1));
             refusal::log(rules.api, &rules.who, (operation, kind, name), rules.received);
         }
         is_allowed

@@ -23,8 +23,8 @@ use thalweg_statistics::RequestKind;
 use crate::api::table::Quorum;
 use crate::api::{
     self, AdminServices, Api, AuthenticationServices, Client, DataServices, GroupServices, Handler,
-    HandlerFuture, InterBrokerServices, Request, ShareServices, TransactionServices, k08_offset_commit,
-    k18_api_versions, k36_sasl_authenticate, text,
+    HandlerFuture, InterBrokerServices, Request, RequestError, ShareServices, TransactionServices,
+    k08_offset_commit, k18_api_versions, k36_sasl_authenticate, text,
 };
 use crate::authorizer::Authorizer;
 use crate::bounds::{DECODED_BYTES_PER_TURN, LOGGED_BYTES_MAX, REQUEST_BYTES_MAX};
@@ -264,6 +264,21 @@ pub(crate) fn start(
 }
 
 fn handle(dispatcher: &Rc<Dispatcher>, request: Request) -> HandlerFuture {
+    let may_lack_acls =
+        dispatcher.authorizer.is_enabled() && dispatcher.handlers.data.replicas.cannot_vouch();
+    if !may_lack_acls || !needs_metadata(request.api) {
+        return route(dispatcher, request);
+    }
+    // A client gives up after a denial, but turns to another broker after a closed connection.
+    let who = request.client.session.who(request.client.peer.ip());
+    let (denials, handler) = (who.denials.get(), route(dispatcher, request));
+    Box::pin(async move {
+        let reply = handler.await?;
+        if who.denials.get() == denials { Ok(reply) } else { Err(RequestError::CutOff) }
+    })
+}
+
+fn route(dispatcher: &Rc<Dispatcher>, request: Request) -> HandlerFuture {
     if dispatcher.authorizer.is_enabled() && cluster_authorization::concerns(&request) {
         return Box::pin(cluster_authorization::handle(Rc::clone(dispatcher), request));
     }

@@ -57,11 +57,13 @@ pub struct Requester {
     /// The address, as Java prints it.
     pub host: String,
     pub cache: AllowCache,
+    /// How many operations have been denied to it.
+    pub denials: std::cell::Cell<u32>,
 }
 
 impl Requester {
     pub fn new(principal: String, host: String) -> Requester {
-        Requester { principal, host, cache: AllowCache::default() }
+        Requester { principal, host, cache: AllowCache::default(), denials: Default::default() }
     }
 }
 

@@ -16,6 +16,7 @@ mod leftover;
 mod older_copy;
 mod outage;
 mod replication;
+mod rights;
 mod segment;
 mod standing;
 mod tiered;
@@ -70,6 +71,7 @@ macro_rules! scenarios {
                         "failover" => &failover::SETTINGS,
                         "early" | "group" | "transaction" => &WITHOUT_PROBES,
                         "health" => &health::SETTINGS,
+                        "rights" => &rights::SETTINGS,
                         "ahead" => &ahead::SETTINGS,
                         _ => &[],
                     },
@@ -182,6 +184,7 @@ scenarios! {
         health::a_leader_whose_disk_hangs_while_another_broker_resumes_releases_its_writes => None,
         health::a_broken_link_between_two_brokers_stops_no_transaction => None,
         health::a_coordinator_that_no_peer_reaches_sends_its_clients_away => None,
+        rights::a_broker_that_is_cut_off_denies_nothing => None,
         health::a_marker_for_a_frozen_leader_goes_to_its_successor => None,
         health::a_disk_that_hangs_holds_up_no_deletion_and_no_metadata => None,
         health::a_broker_that_starts_without_a_link_to_the_controller_gets_its_roles => None,
@@ -267,6 +270,8 @@ scenarios! {
         damage::a_coordinator_that_cannot_load_its_log_hands_over => None,
         damage::followers_do_not_skip_a_damaged_transaction_marker => None,
         damage::a_leader_whose_disk_cannot_read_a_segment_hands_over_and_is_copied_again => None,
+        damage::the_last_isr_member_forgets_read_errors_that_have_passed => None,
+        damage::compaction_takes_a_replica_for_damaged_only_if_its_reads_keep_failing => None,
         damage::a_leader_that_lacks_a_segment_hands_over_and_is_copied_again => None,
         damage::followers_pass_the_damage_of_the_last_isr_member_once_no_replica_has_those_records => None,
         tiered::a_replica_that_restarts_from_the_store_serves_all_and_knows_duplicates => Some(canary::Canary::StoreLosesWrites),
