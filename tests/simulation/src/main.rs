@@ -5,7 +5,7 @@
 //!                    ^ workload -> history -> checks
 //! ```
 //! Brokers run the server's and the engine's own code; only the driver below them is simulated. Everything that happens
-//! follows from the seed. Deliberately absent: TLS and SASL, checks of classic groups, unclean elections, clock steps.
+//! follows from the seed. Deliberately absent: TLS and SASL, checks of classic groups, unclean elections among logs, clock steps.
 
 mod campaign;
 mod canary;

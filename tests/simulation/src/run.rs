@@ -29,6 +29,7 @@ async fn simulate(cluster: Rc<Cluster>) -> String {
     let clients = workload.start();
     fault::inject(&cluster).await;
     let _operator = cluster.io.spawn("operator", fault::clear_stale_elr(Rc::clone(&cluster)));
+    let _elections = cluster.io.spawn("operator", fault::give_up_missing_logs(Rc::clone(&cluster)));
     workload.stop();
     for client in clients {
         client.await;

@@ -11,6 +11,7 @@ use kafka_protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
 };
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
 use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kafka_protocol::messages::{
     AlterPartitionReassignmentsRequest, BrokerId, CreatePartitionsRequest, CreateTopicsRequest,
@@ -161,7 +162,18 @@ impl Client {
     }
 
     pub async fn elect_unclean_leaders(&mut self) -> Reply<()> {
-        let request = ElectLeadersRequest::default().with_election_type(1).with_topic_partitions(None);
+        self.elect_unclean(None).await
+    }
+
+    pub async fn elect_unclean_leader(&mut self, partition: &Partition) -> Reply<()> {
+        let topic = TopicPartitions::default()
+            .with_topic(super::text(&partition.topic).into())
+            .with_partitions(vec![partition.partition]);
+        self.elect_unclean(Some(vec![topic])).await
+    }
+
+    async fn elect_unclean(&mut self, topics: Option<Vec<TopicPartitions>>) -> Reply<()> {
+        let request = ElectLeadersRequest::default().with_election_type(1).with_topic_partitions(topics);
         check(self.call(self.controller()?, 2, &request).await?.error_code)
     }
 }

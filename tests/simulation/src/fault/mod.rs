@@ -2,6 +2,7 @@
 
 mod control;
 mod etcd;
+mod never_created;
 mod older_disk;
 mod stale_elr;
 mod store;
@@ -16,6 +17,7 @@ use nix::errno::Errno;
 use thalweg_engine_core::io::Monotonic;
 use thalweg_engine_sim::{Fault as DiskFault, OpKind};
 
+pub use self::never_created::give_up_missing_logs;
 pub use self::stale_elr::clear_stale_elr;
 use crate::client::Client;
 use crate::cluster::Cluster;
