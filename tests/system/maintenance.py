@@ -144,12 +144,26 @@ def prepare(cluster: Maintained) -> None:
     cluster.tool(f"configs --alter --broker 2 --add-config {OPERATOR_RATE}")
 
 
+def respect_limits(cluster: Maintained) -> None:
+    """Broker 4 is empty, and gets nothing while it is cordoned. Kafka 3.2.0 has no cordons."""
+    def await_plan(what: str, prints: str) -> None:
+        cluster.await_all(what, lambda _view: prints in cluster.tool("rebalance"))
+
+    cluster.tool("configs --alter --broker 4 --add-config 'cordoned.log.dirs=*'")
+    await_plan("broker 4 is cordoned", "% full: 4.\n\nNo moves are needed")
+    cluster.tool("decommission 3 --execute", "No broker has room for a replica of archive-0", code=1)
+    cluster.tool("configs --alter --broker 4 --delete-config cordoned.log.dirs")
+    await_plan("broker 4 takes replicas", "The plan copies")
+
+
 def add_broker(cluster: Maintained) -> None:
     show, execute = documented("Add a broker")
     throttles = cluster.throttles()
     cluster.tool("decommission 3 --execute", "Add a broker first", code=1)
     cluster.tool("decommission 33 --execute", "Check the id", code=1)
     cluster.start(4)
+    if cluster.keeps_members:
+        respect_limits(cluster)
     cluster.run(show, f"The plan copies {2 * PARTITIONS * 3 // 4} replicas")
     cluster.start_slow_moves("rebalance").kill()
     cluster.tool("rebalance --cancel", "The throttle is removed")

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::DeleteRecordsRequest;
 use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
-use kafka_protocol::messages::{DeleteRecordsRequest, DescribeLogDirsRequest};
+use thalweg_messages::DescribeLogDirsRequest;
 
 use super::leader::leaders;
 use super::{TopicPartition, topic_name};
@@ -80,6 +81,9 @@ pub struct LogDir {
     pub path: String,
     pub error: Option<KafkaError>,
     pub replicas: Vec<Replica>,
+    /// The free and the total bytes of its file system. Kafka reports them from 3.3 on.
+    pub space: Option<(u64, u64)>,
+    pub is_cordoned: bool,
 }
 
 /// The log directories of a broker.
@@ -87,7 +91,7 @@ pub struct LogDir {
 /// # Errors
 /// The error that the broker returns.
 pub fn log_dirs(client: &mut Client, broker: i32) -> Result<Vec<LogDir>, ClientError> {
-    let request = |_| DescribeLogDirsRequest::default().with_topics(None);
+    let request = |_| DescribeLogDirsRequest { topics: None };
     let response = client.call_checked(&Target::Broker(broker), request, |response| {
         KafkaError::of(response.error_code, None).map_or(Ok(()), |error| Err(ClientError::Refused(error)))
     })?;
@@ -107,6 +111,8 @@ pub fn log_dirs(client: &mut Client, broker: i32) -> Result<Vec<LogDir>, ClientE
                 path: dir.log_dir.to_string(),
                 error: KafkaError::of(dir.error_code, None),
                 replicas: replicas.collect(),
+                space: u64::try_from(dir.usable_bytes).ok().zip(u64::try_from(dir.total_bytes).ok()),
+                is_cordoned: dir.is_cordoned,
             }
         })
         .collect())

@@ -12,6 +12,8 @@ use std::time::{Duration, Instant};
 
 use kafka_protocol::error::ResponseError;
 
+use super::disks::Disks;
+use super::options::Options;
 use super::planner::Move;
 use super::progress::{Progress, Status};
 use super::proposal::Proposal;
@@ -34,6 +36,8 @@ pub struct Execution {
     /// Two queues: moves that copy data, and moves that only reorder replicas. The next move is at the end of each.
     queues: [Vec<Move>; 2],
     concurrent_moves: usize,
+    /// How full a disk may become, as producers go on writing, before the copies to it are given up.
+    abandon_percent: u32,
     active: Vec<Task>,
     /// The topics whose throttle lists differ from the active moves.
     stale_topics: BTreeSet<String>,
@@ -48,12 +52,13 @@ pub struct Execution {
 }
 
 impl Execution {
-    pub fn new(proposal: Proposal, concurrent_moves: usize) -> Execution {
+    pub fn new(proposal: Proposal, options: &Options) -> Execution {
         let (copying, reordering) = proposal.moves.into_iter().rev().partition(|one| one.copies() > 0);
         let resumed = proposal.resumed.into_iter().map(|one| Task::new(one, Origin::Resumed));
         Execution {
             queues: [copying, reordering],
-            concurrent_moves,
+            concurrent_moves: options.concurrent_moves,
+            abandon_percent: options.disk_limit_percent.midpoint(100),
             active: resumed
                 .chain(proposal.awaited.into_iter().map(|one| Task::new(one, Origin::Foreign)))
                 .collect(),
@@ -143,7 +148,29 @@ impl Execution {
         }
         self.update_lists(client, throttle)?;
         self.start_ready(client)?;
-        Ok(self.measure(client, &view)?)
+        let full = self.measure(client, &view)?;
+        full.map_or(Ok(()), |broker| self.abandon(client, &view, broker))
+    }
+
+    /// This tool's active moves to `broker`, except those whose new replica the ISR needs.
+    fn copies_to(&self, view: &View, broker: i32) -> Vec<TopicPartition> {
+        let own = self.active.iter().filter(|task| task.is_throttled()).map(|task| &task.planned);
+        let copies =
+            own.filter(|one| one.added().any(|id| id == broker)).map(|one| one.topic_partition.clone());
+        copies.filter(|one| view.endangered_replica(one, &[]).is_none()).collect()
+    }
+
+    /// Cancels the copies to a broker whose disk is about to refuse records, and ends the run.
+    fn abandon(&self, client: &mut Client, view: &View, broker: i32) -> Result<(), Failure> {
+        let copies = self.copies_to(view, broker);
+        // The controller rejects only those that have ended meanwhile, or have not begun.
+        reassignments::cancel(client, &copies)?;
+        Err(Failure::message(format!(
+            "A disk of broker {broker} has become more than {} % full, so the moves of {} are cancelled. Run the command again for a \
+             plan without that broker.",
+            self.abandon_percent,
+            list(&copies)
+        )))
     }
 
     /// Updates every task's state, and retires those that have ended.
@@ -205,19 +232,25 @@ impl Execution {
     }
 
     /// Measures progress by comparing the log sizes of the new replicas and their leaders. A broker reports
-    /// all its logs, so the interval grows if responses are slow.
-    fn measure(&mut self, client: &mut Client, view: &View) -> Result<(), ClientError> {
+    /// all its logs, so the interval grows if responses are slow. Returns a receiving broker that is too full.
+    fn measure(&mut self, client: &mut Client, view: &View) -> Result<Option<i32>, ClientError> {
         let began = Instant::now();
         if began < self.next_measurement {
-            return Ok(());
+            return Ok(None);
         }
         let topic_partitions: BTreeSet<&TopicPartition> =
             self.active.iter().map(|task| &task.planned.topic_partition).collect();
         let brokers: BTreeSet<i32> =
             self.active.iter().flat_map(|task| task.measured_brokers(view)).collect();
         let mut sizes: BTreeMap<TopicPartition, BTreeMap<i32, u64>> = BTreeMap::new();
+        let mut full = None;
         for broker in brokers {
             let dirs = records::log_dirs(client, broker)?;
+            if !self.copies_to(view, broker).is_empty()
+                && Disks::of(&dirs).is_fuller_than(self.abandon_percent)
+            {
+                full = Some(broker);
+            }
             for (topic_partition, bytes) in
                 log_sizes(&dirs).filter(|(topic_partition, _)| topic_partitions.contains(topic_partition))
             {
@@ -229,7 +262,7 @@ impl Execution {
         }
         self.next_measurement =
             Instant::now() + MEASURE_INTERVAL.max(began.elapsed() * 4).min(MEASURE_INTERVAL * 20);
-        Ok(())
+        Ok(full)
     }
 
     fn status(&self) -> Status {
@@ -256,7 +289,10 @@ mod tests {
     #[test]
     fn a_move_is_activated_only_when_another_has_ended() {
         let snapshot = Snapshot { view: view(&[1, 2], &[&[1], &[1], &[1], &[1]]), ..Snapshot::default() };
-        let mut execution = Execution::new(Proposal::new(&snapshot, &options("1"), &[]).unwrap(), 2);
+        let mut execution = Execution::new(
+            Proposal::new(&snapshot, &options("1"), &[]).unwrap(),
+            &options("--max-concurrent-moves 2"),
+        );
         let mut active_after = |view: View| {
             execution.advance(&view).unwrap();
             execution.refill();

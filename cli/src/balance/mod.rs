@@ -8,6 +8,7 @@
 //! interruption, on any machine.
 
 mod cancellation;
+mod disks;
 mod election;
 mod execution;
 mod options;
@@ -148,6 +149,7 @@ impl Run<'_> {
         } else if proposal.has_work() {
             writeln!(self.out, "Nothing has changed yet. Add --execute to carry out this plan.")?;
         } else {
+            check_room(proposal.shortfall)?;
             self.conclude(snapshot)?;
         }
         Ok(())
@@ -162,8 +164,9 @@ impl Run<'_> {
         report::plan(self.out, &proposal, self.options)?;
         let moved =
             self.check_settings(&proposal, &snapshot.view).and_then(|()| self.move_replicas(proposal));
-        self.release_after(moved)?;
+        let shortfall = self.release_after(moved)?;
         election::elect_preferred(&mut self.client, self.out)?;
+        check_room(shortfall)?;
         let snapshot = Snapshot::take(&mut self.client)?;
         self.conclude(&snapshot)
     }
@@ -179,33 +182,35 @@ impl Run<'_> {
     }
 
     /// Removes the throttle even if the run has failed. If both fail, the run's error is returned.
-    fn release_after(&mut self, outcome: Result<(), Failure>) -> Result<(), Failure> {
+    fn release_after<T>(&mut self, outcome: Result<T, Failure>) -> Result<T, Failure> {
         let released = self.throttle.release(&mut self.client, self.out);
         if let (Err(_), Err(failure)) = (&outcome, &released) {
             tell!("{}", failure.text());
         }
-        outcome.and(released)
+        outcome.and_then(|value| released.map(|()| value))
     }
 
     /// Executes the proposal, and plans again if topics have changed meanwhile. A leaving broker may also
-    /// have received new replicas, and a new topic may have too few.
-    fn move_replicas(&mut self, mut proposal: Proposal) -> Result<(), Failure> {
+    /// have received new replicas, and a new topic may have too few. Returns the last plan's [shortfall](Proposal::shortfall).
+    fn move_replicas(&mut self, mut proposal: Proposal) -> Result<Option<String>, Failure> {
         for round in 0..BALANCE_ROUNDS_MAX {
             if !proposal.has_work() {
-                return Ok(());
+                return Ok(proposal.shortfall);
             }
             if round > 0 {
-                writeln!(self.out, "Topics have changed meanwhile. The new plan:")?;
+                writeln!(self.out, "Topics or disks have changed meanwhile. The new plan:")?;
                 report::plan(self.out, &proposal, self.options)?;
             }
             writeln!(
                 self.out,
                 "You can interrupt this command at any time. Run it again to finish and remove the throttle."
             )?;
-            let execution = Execution::new(proposal, self.options.concurrent_moves);
+            let is_partial = proposal.shortfall.is_some();
+            let execution = Execution::new(proposal, self.options);
             let is_outdated = execution.run(&mut self.client, &mut self.throttle, self.out)?;
-            if !is_outdated && self.options.leaving.is_empty() && self.options.factor.is_none() {
-                return Ok(());
+            if !is_outdated && !is_partial && self.options.leaving.is_empty() && self.options.factor.is_none()
+            {
+                return Ok(None);
             }
             proposal = Proposal::new(&Snapshot::take(&mut self.client)?, self.options, &[])?;
         }
@@ -270,6 +275,10 @@ impl Run<'_> {
         cancellation.run(&mut self.client, self.out)?;
         self.throttle.release(&mut self.client, self.out)
     }
+}
+
+fn check_room(shortfall: Option<String>) -> Result<(), Failure> {
+    shortfall.map_or(Ok(()), |shortfall| Err(Failure::message(shortfall)))
 }
 
 fn rebalance_conclusion(view: &View) -> String {

@@ -22,6 +22,7 @@ const ALL: &[Opt] = &[
     .or("50MiB/s"),
     integer("max-concurrent-moves", "partitions", "How many partitions are copied at a time.").or("10"),
     integer("tolerance", "percent", "By how much of the mean two brokers' bytes may differ.").or("10"),
+    integer("disk-limit", "percent", "How full the moves may make a disk.").or("90"),
     flag("disable-rack-aware", "Ignore broker.rack."),
     flag("verbose", "List every move, however many there are."),
     HELP,
@@ -54,6 +55,7 @@ pub struct Options {
     pub throttle: u64,
     pub concurrent_moves: usize,
     pub tolerance_percent: u32,
+    pub disk_limit_percent: u32,
     pub rack_aware: bool,
     pub verbose: bool,
 }
@@ -111,6 +113,7 @@ impl Options {
             throttle: rate(parsed.value("throttle")?.unwrap_or_default())?,
             concurrent_moves: within(parsed, "max-concurrent-moves", 1..=BALANCE_MOVES_MAX as u32)? as usize,
             tolerance_percent: within(parsed, "tolerance", 0..=1000)?,
+            disk_limit_percent: within(parsed, "disk-limit", 1..=100)?,
             rack_aware: !parsed.has("disable-rack-aware"),
             verbose: parsed.has("verbose"),
         })
@@ -179,6 +182,7 @@ pub mod tests {
             ("kafka-3", "'kafka-3' is not a broker id"),
             ("3 --execute --cancel", "can't be used with"),
             ("3 --max-concurrent-moves 0", "from 1 to 500"),
+            ("3 --disk-limit 101", "from 1 to 100"),
             ("3 --throttle 50 MB/s", "'MB/s' is not a broker id"),
         ] {
             let text = Options::of_decommission(&parsed(line)).unwrap_err().text();

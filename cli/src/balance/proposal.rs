@@ -1,9 +1,10 @@
 //! Turns a snapshot into the moves to make, or into an error that names the fix. Does no I/O.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use super::disks::Disks;
 use super::options::Options;
-use super::planner::{self, Broker, Cluster, Move, Partition};
+use super::planner::{self, Broker, Cluster, Move, Partition, Room};
 use super::report::list;
 use super::shrinking;
 use super::snapshot::Snapshot;
@@ -22,6 +23,9 @@ pub struct Proposal {
     pub awaited: Vec<Move>,
     /// The number of reassignments by other tools.
     pub foreign: usize,
+    pub disks: BTreeMap<i32, Disks>,
+    /// What the plan leaves undone, because brokers are full or cordoned.
+    pub shortfall: Option<String>,
 }
 
 impl Proposal {
@@ -29,7 +33,7 @@ impl Proposal {
     pub fn new(snapshot: &Snapshot, options: &Options, own: &[TopicPartition]) -> Result<Proposal, Failure> {
         let (view, leaving) = (&snapshot.view, &options.leaving);
         let cluster =
-            Cluster { brokers: brokers(view, options), partitions: partitions(snapshot, leaving, own) };
+            Cluster { brokers: brokers(snapshot, options), partitions: partitions(snapshot, leaving, own) };
         check_healthy(snapshot, &cluster, leaving)?;
         check_replication_factors(&cluster, options.shrinks)?;
         if options.rack_aware {
@@ -50,7 +54,8 @@ impl Proposal {
         awaited.retain(|one| {
             includes(&one.from, leaving) || options.factor.is_some_and(|factor| one.from.len() < factor)
         });
-        Ok(Proposal { cluster, moves, resumed, awaited, foreign })
+        let (disks, shortfall) = (snapshot.disks.clone(), shortfall(&cluster, &moves, options));
+        Ok(Proposal { cluster, moves, resumed, awaited, foreign, disks, shortfall })
     }
 
     /// Also tracks the reassignments that an earlier run may have started. They are never redirected, since
@@ -64,6 +69,14 @@ impl Proposal {
         self
     }
 
+    /// The moves after which a partition spans fewer racks, although enough remain. Their brokers lack room.
+    pub fn narrowing_moves(&self) -> impl Iterator<Item = &Move> {
+        let racks = Racks::of(&self.cluster);
+        self.moves
+            .iter()
+            .filter(move |one| racks.is_narrow(&one.to) && racks.span(&one.to) < racks.span(&one.from))
+    }
+
     pub fn has_work(&self) -> bool {
         !(self.moves.is_empty() && self.resumed.is_empty() && self.awaited.is_empty())
     }
@@ -73,10 +86,67 @@ fn includes(replicas: &[i32], brokers: &BTreeSet<i32>) -> bool {
     replicas.iter().any(|id| brokers.contains(id))
 }
 
-fn brokers(view: &View, options: &Options) -> Vec<Broker> {
+fn brokers(snapshot: &Snapshot, options: &Options) -> Vec<Broker> {
+    let (view, arriving) = (&snapshot.view, Vec::from_iter(in_progress(snapshot)));
     let ids: BTreeSet<i32> = view.brokers.keys().chain(&options.leaving).copied().collect();
-    let rack = |id| view.brokers.get(&id).cloned().flatten().filter(|_| options.rack_aware);
-    ids.into_iter().map(|id| Broker { id, rack: rack(id), leaving: options.leaving.contains(&id) }).collect()
+    let broker = |id| {
+        let room =
+            snapshot.disks.get(&id).map_or(Room::UNLIMITED, |disks| disks.room(options.disk_limit_percent));
+        let arriving = arriving.iter().filter(|one| one.added().any(|added| added == id));
+        Broker {
+            id,
+            rack: view.brokers.get(&id).cloned().flatten().filter(|_| options.rack_aware),
+            leaving: options.leaving.contains(&id),
+            room: room.after(arriving.map(|one| one.bytes).sum()),
+        }
+    };
+    ids.into_iter().map(broker).collect()
+}
+
+/// The racks of the brokers that have one, and how many of them remain.
+struct Racks<'a>(BTreeMap<i32, &'a str>, usize);
+
+impl Racks<'_> {
+    fn of(cluster: &Cluster) -> Racks<'_> {
+        let known = cluster.brokers.iter().filter_map(|broker| Some((broker, broker.rack.as_deref()?)));
+        let remaining: BTreeSet<_> =
+            known.clone().filter(|(broker, _)| !broker.leaving).map(|(_, rack)| rack).collect();
+        Racks(known.map(|(broker, rack)| (broker.id, rack)).collect(), remaining.len())
+    }
+
+    /// A broker without a rack counts as a rack of its own.
+    fn span(&self, replicas: &[i32]) -> usize {
+        replicas.iter().map(|id| self.0.get(id).ok_or(id)).collect::<BTreeSet<_>>().len()
+    }
+
+    fn is_narrow(&self, replicas: &[i32]) -> bool {
+        self.span(replicas) < self.1.min(replicas.len())
+    }
+}
+
+/// Names the partitions that stay on a leaving broker, lack replicas, or lack a rack, although they could be moved.
+fn shortfall(cluster: &Cluster, moves: &[Move], options: &Options) -> Option<String> {
+    let targets: BTreeMap<_, _> = moves.iter().map(|one| (&one.topic_partition, &one.to)).collect();
+    let racks = Racks::of(cluster);
+    let falls_short = |replicas: &[i32]| match options.factor {
+        Some(factor) => replicas.len() < factor,
+        None if !options.leaving.is_empty() => includes(replicas, &options.leaving),
+        None => racks.is_narrow(replicas),
+    };
+    let left = cluster.partitions.iter().filter(|one| {
+        !one.pinned && falls_short(targets.get(&one.topic_partition).copied().unwrap_or(&one.replicas))
+    });
+    let left: Vec<_> = left.map(|one| &one.topic_partition).collect();
+    let place =
+        if options.factor.is_none() && options.leaving.is_empty() { " in an unused rack" } else { "" };
+    (!left.is_empty()).then(|| {
+        format!(
+            "No broker{place} has room for a replica of {}: each is cordoned, or its disk would be more than {} % full. Free some \
+             space, add a broker or a disk, or raise --disk-limit, and run the command again.",
+            list(left),
+            options.disk_limit_percent
+        )
+    })
 }
 
 /// The planner's partitions. One is pinned if it has no leader to copy from, or is being reassigned. Only
@@ -290,6 +360,63 @@ mod tests {
             Proposal::new(&snapshot, &options("3"), &[]).unwrap().moves[0].added().collect::<Vec<_>>(),
             [4]
         );
+    }
+
+    /// Partitions of 6 GB, and the free gigabytes of the brokers' disks of 100 GB.
+    fn with_disks(view: View, free_gb: &[(i32, u64)]) -> Snapshot {
+        let sizes = view.partitions.keys().map(|name| (name.clone(), 6_000_000_000)).collect();
+        let disks =
+            free_gb.iter().map(|(id, free)| (*id, Disks::of(&[super::super::disks::tests::dir(*free)])));
+        Snapshot { sizes, disks: disks.collect(), ..snapshot(view) }
+    }
+
+    #[test]
+    fn a_decommission_moves_what_fits_and_names_the_rest() {
+        let snapshot = with_disks(view(&[1, 2], &[&[1, 3], &[1, 3]]), &[(1, 50), (2, 20)]);
+        let proposal = Proposal::new(&snapshot, &options("3"), &[]).unwrap();
+        assert_eq!(proposal.moves.len(), 1);
+        let refusal = proposal.shortfall.unwrap();
+        assert!(refusal.starts_with("No broker has room for a replica of t-") && refusal.contains("90 %"));
+        let raised = Proposal::new(&snapshot, &options("3 --disk-limit 95"), &[]).unwrap();
+        assert!(raised.moves.len() == 2 && raised.shortfall.is_none());
+    }
+
+    #[test]
+    fn a_copy_in_progress_takes_its_room() {
+        let has_moves = |free| {
+            let mut view = view(&[1, 2, 4], &[&[1, 2, 4], &[1, 4, 3]]);
+            let running = crate::admin::reassignments::Reassignment {
+                replicas: vec![1, 2, 4],
+                adding: vec![2],
+                removing: vec![4],
+            };
+            view.reassignments.insert(TopicPartition::new("t", 0), running);
+            !Proposal::new(&with_disks(view, &[(2, free)]), &options("3"), &[]).unwrap().moves.is_empty()
+        };
+        assert!(has_moves(23) && !has_moves(20));
+    }
+
+    #[test]
+    fn a_rebalance_that_cannot_restore_a_rack_says_so() {
+        let mut snapshot = with_disks(view(&[1, 2, 3], &[&[1, 2]]), &[(3, 5)]);
+        snapshot.view.brokers =
+            [(1, "a"), (2, "a"), (3, "b")].map(|(id, rack)| (id, Some(rack.to_owned()))).into();
+        let refusal = Proposal::new(&snapshot, &options(""), &[]).unwrap().shortfall.unwrap();
+        assert!(
+            refusal.starts_with("No broker in an unused rack has room for a replica of t-0:"),
+            "{refusal}"
+        );
+    }
+
+    #[test]
+    fn a_decommission_gives_up_a_rack_only_for_lack_of_room_and_says_so() {
+        for (free, narrowing) in [(50, 0), (5, 1)] {
+            let mut snapshot = with_disks(view(&[1, 2, 3], &[&[1, 4]]), &[(3, free)]);
+            snapshot.view.brokers =
+                [(1, "a"), (2, "a"), (3, "b")].map(|(id, rack)| (id, Some(rack.to_owned()))).into();
+            let proposal = Proposal::new(&snapshot, &options("4"), &[]).unwrap();
+            assert_eq!((proposal.moves.len(), proposal.narrowing_moves().count()), (1, narrowing));
+        }
     }
 
     #[test]

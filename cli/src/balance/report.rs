@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use jiff::fmt::friendly::{Spacing, SpanPrinter};
 
+use super::disks::Disks;
 use super::options::Options;
-use super::planner::{Broker, Move};
+use super::planner::{Broker, Move, Room};
 use super::proposal::Proposal;
 use crate::doctor::size;
 
@@ -21,10 +22,35 @@ const NAMES_SHOWN: usize = 10;
 pub fn plan(out: &mut dyn Write, proposal: &Proposal, options: &Options) -> io::Result<()> {
     let moves: Vec<&Move> = proposal.resumed.iter().chain(&proposal.moves).collect();
     brokers(out, proposal)?;
+    let closed =
+        proposal.cluster.brokers.iter().filter(|broker| !broker.leaving && broker.room == Room::None);
+    let closed = Vec::from_iter(closed.map(|broker| broker.id));
+    if !closed.is_empty() {
+        let (closed, limit) = (list(closed), options.disk_limit_percent);
+        writeln!(
+            out,
+            "These brokers get no replicas, because they are cordoned or more than {limit} % full: {closed}.\n"
+        )?;
+    }
     if !moves.is_empty() {
         list_moves(out, &moves, if options.verbose { moves.len() } else { MOVES_SHOWN })?;
     }
-    summary(out, &moves, options.throttle)?;
+    if !moves.is_empty() || proposal.shortfall.is_none() {
+        summary(out, &moves, options.throttle)?;
+    }
+    let narrowing = Vec::from_iter(proposal.narrowing_moves().map(|one| &one.topic_partition));
+    if !narrowing.is_empty() {
+        writeln!(
+            out,
+            "These partitions will span fewer racks, because the brokers of the unused ones are cordoned or full: {}. Run thalweg \
+             rebalance once they have room.",
+            list(narrowing)
+        )?;
+    }
+    // Without other work, it is the command's error.
+    if let Some(shortfall) = proposal.shortfall.as_ref().filter(|_| proposal.has_work()) {
+        writeln!(out, "{shortfall}")?;
+    }
     if !proposal.resumed.is_empty() {
         writeln!(out, "An earlier run has started {} of these moves.", proposal.resumed.len())?;
     }
@@ -72,9 +98,14 @@ fn brokers(out: &mut dyn Write, proposal: &Proposal) -> io::Result<()> {
             change(old.replicas, new.replicas),
             change(old.leaders, new.leaders),
             change(size(old.bytes), size(new.bytes)),
+            proposal.disks.get(&broker.id).and_then(Disks::describe).unwrap_or_else(|| "-".to_owned()),
         ]
     };
-    table(out, ["BROKER", "RACK", "REPLICAS", "LEADERS", "SIZE"], proposal.cluster.brokers.iter().map(row))?;
+    table(
+        out,
+        ["BROKER", "RACK", "REPLICAS", "LEADERS", "SIZE", "FREE NOW"],
+        proposal.cluster.brokers.iter().map(row),
+    )?;
     writeln!(out)
 }
 
@@ -180,14 +211,15 @@ mod tests {
         let view = view(&[1, 2, 3], &[&[1, 3], &[2, 1]]);
         let sizes =
             view.partitions.keys().map(|topic_partition| (topic_partition.clone(), 10 << 30)).collect();
-        let (snapshot, options) = (Snapshot { view, sizes, ..Snapshot::default() }, options("3"));
+        let disks = [(2, Disks::of(&[super::super::disks::tests::dir(50)]))].into();
+        let (snapshot, options) = (Snapshot { view, sizes, disks, ..Snapshot::default() }, options("3"));
         let mut out = Vec::new();
         plan(&mut out, &Proposal::new(&snapshot, &options, &[]).unwrap(), &options).unwrap();
         let expected = "\
-BROKER   RACK   REPLICAS   LEADERS   SIZE
-1        -      2          1         20.0 GiB
-2        -      1 -> 2     1         10.0 GiB -> 20.0 GiB
-3        -      1 -> 0     0         10.0 GiB -> 0 B
+BROKER   RACK   REPLICAS   LEADERS   SIZE                   FREE NOW
+1        -      2          1         20.0 GiB               -
+2        -      1 -> 2     1         10.0 GiB -> 20.0 GiB   46.6 GiB (50 % full)
+3        -      1 -> 0     0         10.0 GiB -> 0 B        -
 
 PARTITION   REPLICAS     COPY
 t-0         1,3 -> 1,2   10.0 GiB

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::MetadataRequest;
 
+use super::disks::Disks;
 use super::view::{self, View};
 use crate::admin::TopicPartition;
 use crate::admin::records::{self, LogDir};
@@ -15,6 +16,8 @@ pub struct Snapshot {
     pub view: View,
     /// The size of each partition's largest replica.
     pub sizes: BTreeMap<TopicPartition, u64>,
+    /// By running broker.
+    pub disks: BTreeMap<i32, Disks>,
     /// The offline log directories, as broker id and path.
     pub offline_dirs: Vec<(i32, String)>,
     /// Whether the cluster has a record of its members in etcd or ZooKeeper.
@@ -41,6 +44,7 @@ impl Snapshot {
                 "Broker {broker} reports no log directories. This command needs the Describe permission on the cluster."
             )));
         }
+        self.disks.insert(broker, Disks::of(dirs));
         let offline = dirs.iter().filter(|dir| dir.error.is_some());
         self.offline_dirs.extend(offline.map(|dir| (broker, dir.path.clone())));
         for (topic_partition, bytes) in log_sizes(dirs) {
@@ -140,7 +144,7 @@ mod tests {
                 lag: 0,
                 future: false,
             };
-            [LogDir { path: "/data".to_owned(), error: None, replicas: vec![log] }]
+            [LogDir { replicas: vec![log], ..super::super::disks::tests::dir(50) }]
         };
         let mut snapshot = Snapshot { view: view(&[1, 2, 3], &[&[1, 2]]), ..Snapshot::default() };
         for (broker, size) in [(1, 70), (2, 50), (3, 900)] {

@@ -1,12 +1,12 @@
 //! The planner: which replicas move where. It is pure and deterministic.
 //!
-//! Its goals, in this order:
-//! 1. A partition keeps its replication factor, and spans no fewer racks than before if that many racks remain.
+//! No broker gets more than its [`Room`]. Within that limit, its goals are, in this order:
+//! 1. A partition keeps its replication factor, and spans as many racks as it can.
 //! 2. Replica counts are as even as the racks allow, with the fewest copies ([`counts`], [`cycles`]).
 //! 3. Bytes are within a tolerance, which may take further copies ([`bytes`]).
 //! 4. Preferred leaders are as even as reordering the replicas can make them.
 //!
-//! Among equally good moves it takes those that spread each topic. It does not know disk capacities or traffic.
+//! Among equally good moves it takes those that spread each topic. It does not know the traffic.
 
 mod bytes;
 mod counts;
@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::admin::TopicPartition;
 use crate::bounds::BALANCE_TOLERANCE_BYTES_MIN;
-use placement::{Item, Placement, Rule};
+use placement::{Item, Limits, Placement, Rule};
 
 #[derive(Debug, Clone)]
 pub struct Broker {
@@ -29,6 +29,27 @@ pub struct Broker {
     pub rack: Option<String>,
     /// Whether the broker is being decommissioned.
     pub leaving: bool,
+    pub room: Room,
+}
+
+/// What a broker may receive. A copy counts in full at once, and a replica that leaves frees nothing, because it stays until it is copied.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Room {
+    Bytes(u64),
+    /// Not even an empty replica: the broker is cordoned or full.
+    None,
+}
+
+impl Room {
+    pub const UNLIMITED: Room = Room::Bytes(u64::MAX);
+
+    /// What is left once `bytes` have been received.
+    pub fn after(self, bytes: u64) -> Room {
+        match self {
+            Room::Bytes(room) => room.checked_sub(bytes).map_or(Room::None, Room::Bytes),
+            Room::None => Room::None,
+        }
+    }
 }
 
 #[derive(Debug, Clone)]
@@ -75,14 +96,13 @@ impl Move {
     }
 }
 
-/// Plans the moves. If a broker is leaving, only its replicas move; otherwise any replica may.
+/// Plans the moves. If a broker is leaving, only its replicas move; otherwise any replica may. One for which no broker has room stays.
 ///
 /// Two brokers' bytes may differ by `tolerance_percent` of the mean.
 pub fn plan(cluster: &Cluster, tolerance_percent: u32) -> Vec<Move> {
     let model = Model::of(cluster, tolerance_percent);
     let mut replicas = model.place_replicas(&model.replicas);
-    // A partition that now spans more racks has new candidate brokers. Iterate to a fixed point, so that
-    // planning again gives an empty plan.
+    // Iterate to a fixed point, so that planning again gives an empty plan.
     let mut previous = model.replicas.clone();
     while !model.is_draining && replicas != previous {
         previous = replicas;
@@ -98,18 +118,26 @@ pub fn plan(cluster: &Cluster, tolerance_percent: u32) -> Vec<Move> {
     moves.filter(|planned| planned.from != planned.to).collect()
 }
 
-/// Plans the moves that give each partition which is not pinned at least `factor` replicas. Existing replicas stay.
+/// Plans the moves that give each partition which is not pinned at least `factor` replicas, as far as the brokers have room.
+/// Existing replicas stay.
 ///
 /// The missing replicas start on imaginary brokers, which are then decommissioned.
 pub fn raise(cluster: &Cluster, factor: usize, tolerance_percent: u32) -> Vec<Move> {
     let (mut padded, imaginary) = (cluster.clone(), i32::MIN..0);
-    padded.brokers.extend(imaginary.clone().take(factor).map(|id| Broker { id, rack: None, leaving: true }));
+    padded.brokers.extend(imaginary.clone().take(factor).map(|id| Broker {
+        id,
+        rack: None,
+        leaving: true,
+        room: Room::None,
+    }));
     for partition in padded.partitions.iter_mut().filter(|partition| !partition.pinned) {
         let missing = factor.saturating_sub(partition.replicas.len());
         partition.replicas.extend(imaginary.clone().take(missing));
     }
     let mut moves = plan(&padded, tolerance_percent);
-    moves.iter_mut().for_each(|planned| planned.from.retain(|id| !imaginary.contains(id)));
+    for replicas in moves.iter_mut().flat_map(|planned| [&mut planned.from, &mut planned.to]) {
+        replicas.retain(|id| !imaginary.contains(id));
+    }
     moves
 }
 
@@ -117,6 +145,7 @@ pub fn raise(cluster: &Cluster, factor: usize, tolerance_percent: u32) -> Vec<Mo
 struct Model {
     /// The rack of each broker.
     racks: Vec<usize>,
+    rooms: Vec<Room>,
     /// The brokers that stay.
     members: Vec<usize>,
     is_draining: bool,
@@ -142,6 +171,7 @@ impl Model {
         let replicas = |one: &Partition| one.replicas.iter().map(|id| indexes[id]).collect();
         Model {
             racks: brokers.iter().enumerate().map(rack).collect(),
+            rooms: brokers.iter().map(|broker| broker.room).collect(),
             is_draining: members.len() < brokers.len(),
             members,
             items: items(partitions),
@@ -163,10 +193,17 @@ impl Model {
     }
 
     fn place_replicas(&self, original: &[Vec<usize>]) -> Vec<Vec<usize>> {
-        let mut placement = Placement::new(&self.items, self.racks.len(), &self.members, original, original);
-        self.drain(&mut placement);
-        let spreads = original.iter().zip(&placement.holders);
-        let required: Vec<usize> = spreads.map(|(old, new)| self.spread(old).min(self.spread(new))).collect();
+        let limits = Limits { members: &self.members, rooms: &self.rooms, stored: &self.replicas };
+        let mut placement = Placement::new(&self.items, limits, original, original);
+        match self.is_draining {
+            true => self.drain(&mut placement),
+            false => self.repair_racks(&mut placement),
+        }
+        let required = |(old, new): (&Vec<usize>, &Vec<usize>)| match self.is_draining {
+            true => self.spread(old).min(self.spread(new)),
+            false => self.spread(new),
+        };
+        let required: Vec<usize> = original.iter().zip(&placement.holders).map(required).collect();
         let rule: Rule = &|item, holders, from, to| {
             !(self.is_draining && original[item].contains(&from))
                 && self.spread_after(holders, from, to) >= required[item]
@@ -174,6 +211,8 @@ impl Model {
         counts::even(&mut placement, rule, self.tolerance_bytes);
         cycles::optimize(&mut placement, rule);
         bytes::even(&mut placement, rule, self.tolerance_bytes);
+        // The shifts may have made room for a replica that had none.
+        self.drain(&mut placement);
         original.iter().zip(&placement.holders).map(|(old, new)| in_original_order(old, new)).collect()
     }
 
@@ -187,14 +226,45 @@ impl Model {
             let holders = &placement.holders[item];
             let staying = holders.iter().filter(|broker| self.members.contains(broker));
             let used: BTreeSet<usize> = staying.map(|broker| self.racks[*broker]).collect();
-            let best = self.members.iter().copied().filter(|to| !holders.contains(to)).min_by_key(|to| {
-                let load = (placement.counts[*to], placement.bytes[*to] / self.tolerance_bytes);
-                (used.contains(&self.racks[*to]), load, placement.siblings(item, *to), placement.bytes[*to])
-            });
+            let best =
+                self.members.iter().copied().filter(|to| placement.takes(item, *to)).min_by_key(|to| {
+                    let load = (placement.counts[*to], placement.bytes[*to] / self.tolerance_bytes);
+                    (
+                        used.contains(&self.racks[*to]),
+                        load,
+                        placement.siblings(item, *to),
+                        placement.bytes[*to],
+                    )
+                });
             if let Some(to) = best {
                 placement.shift(item, from, to);
             }
         }
+    }
+
+    /// Moves each replica that shares a rack with another of its partition to an unused rack, the largest first.
+    fn repair_racks(&self, placement: &mut Placement) {
+        let is_narrow =
+            |item: &usize| self.spread(&placement.holders[*item]) < placement.holders[*item].len();
+        let mut narrow: Vec<usize> =
+            (0..self.items.len()).filter(|item| !self.items[*item].pinned).filter(is_narrow).collect();
+        narrow.sort_by_key(|item| Reverse(self.items[*item].bytes));
+        for item in narrow {
+            while let Some((from, to)) = self.widening_shift(placement, item) {
+                placement.shift(item, from, to);
+            }
+        }
+    }
+
+    /// From the fullest broker of a rack that has several replicas, to the emptiest one of an unused rack.
+    fn widening_shift(&self, placement: &Placement, item: usize) -> Option<(usize, usize)> {
+        let holders = &placement.holders[item];
+        let in_rack_of =
+            |broker: usize| holders.iter().filter(|one| self.racks[**one] == self.racks[broker]).count();
+        let load = |broker: &usize| (placement.counts[*broker], placement.siblings(item, *broker));
+        let from = holders.iter().copied().filter(|from| in_rack_of(*from) > 1).max_by_key(load)?;
+        let unused = self.members.iter().copied().filter(|to| in_rack_of(*to) == 0);
+        Some((from, unused.filter(|to| placement.takes(item, *to)).min_by_key(load)?))
     }
 
     /// Puts each partition's preferred leader first. This is also a placement problem: one item, the
@@ -208,7 +278,9 @@ impl Model {
             if replicas[item] == self.replicas[item] { leader.clone() } else { Vec::new() }
         };
         let original: Vec<Vec<usize>> = leaders.iter().enumerate().map(kept).collect();
-        let mut placement = Placement::new(&items, self.racks.len(), &self.members, &original, &leaders);
+        let stored = replicas.to_vec();
+        let limits = Limits { members: &self.members, rooms: &self.rooms, stored: &stored };
+        let mut placement = Placement::new(&items, limits, &original, &leaders);
         let rule: Rule = &|item, _, _, to| {
             replicas[item].contains(&to) && (!self.is_draining || original[item].is_empty())
         };

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use super::Room;
+
 #[derive(Debug, Clone, Copy)]
 pub struct Item {
     pub topic: usize,
@@ -15,10 +17,25 @@ pub type Rule<'a> = &'a dyn Fn(usize, &[usize], usize, usize) -> bool;
 /// Orders a broker's items by size. Items of one size are shuffled, so that neighbours belong to different topics.
 type Key = (u64, u64, usize);
 
+/// Which brokers may receive what.
+#[derive(Clone, Copy)]
+pub struct Limits<'a> {
+    /// The brokers that stay.
+    pub members: &'a [usize],
+    /// By broker.
+    pub rooms: &'a [Room],
+    /// By item: the brokers on which it needs no room, because their disks have it.
+    pub stored: &'a [Vec<usize>],
+}
+
 pub struct Placement<'a> {
     pub items: &'a [Item],
     /// The brokers that may receive items.
     pub members: &'a [usize],
+    rooms: &'a [Room],
+    stored: &'a [Vec<usize>],
+    /// The bytes that each broker has to receive.
+    incoming: Vec<u64>,
     /// By item: the brokers that can hold it at no cost.
     pub original: &'a [Vec<usize>],
     /// By item: the brokers that hold it now.
@@ -36,14 +53,17 @@ pub struct Placement<'a> {
 impl<'a> Placement<'a> {
     pub fn new(
         items: &'a [Item],
-        brokers: usize,
-        members: &'a [usize],
+        Limits { members, rooms, stored }: Limits<'a>,
         original: &'a [Vec<usize>],
         holders: &[Vec<usize>],
     ) -> Placement<'a> {
+        let brokers = rooms.len();
         let mut placement = Placement {
             items,
             members,
+            rooms,
+            stored,
+            incoming: vec![0; brokers],
             original,
             holders: holders.to_vec(),
             counts: vec![0; brokers],
@@ -62,6 +82,7 @@ impl<'a> Placement<'a> {
         assert!(self.movable[from].remove(&key), "item {item} is not movable from broker {from}");
         self.counts[from] -= 1;
         self.bytes[from] -= self.items[item].bytes;
+        self.incoming[from] -= self.room_needed(item, from).unwrap_or(0);
         *self.topic_counts.entry((self.items[item].topic, from)).or_default() -= 1;
         self.holders[item].iter_mut().filter(|holder| **holder == from).for_each(|holder| *holder = to);
         self.add(item, to);
@@ -70,6 +91,7 @@ impl<'a> Placement<'a> {
     fn add(&mut self, item: usize, broker: usize) {
         self.counts[broker] += 1;
         self.bytes[broker] += self.items[item].bytes;
+        self.incoming[broker] += self.room_needed(item, broker).unwrap_or(0);
         *self.topic_counts.entry((self.items[item].topic, broker)).or_default() += 1;
         if !self.items[item].pinned {
             let key = self.key(item);
@@ -88,7 +110,17 @@ impl<'a> Placement<'a> {
 
     pub fn allows(&self, rule: Rule, item: usize, from: usize, to: usize) -> bool {
         let holders = &self.holders[item];
-        rule(item, holders, from, to) && !holders.contains(&to) && holders.contains(&from)
+        self.takes(item, to) && holders.contains(&from) && rule(item, holders, from, to)
+    }
+
+    /// Whether a broker lacks the item, and has room for it.
+    pub fn takes(&self, item: usize, to: usize) -> bool {
+        let fits = |bytes| self.rooms[to].after(self.incoming[to] + bytes) != Room::None;
+        !self.holders[item].contains(&to) && self.room_needed(item, to).is_none_or(fits)
+    }
+
+    fn room_needed(&self, item: usize, broker: usize) -> Option<u64> {
+        (!self.stored[item].contains(&broker)).then_some(self.items[item].bytes)
     }
 
     /// How a shift changes the number of copies: -1, 0 or 1.

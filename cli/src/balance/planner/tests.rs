@@ -19,8 +19,12 @@ impl Random {
 
 /// Brokers with ids from 0. Each letter of `racks` is one broker's rack, and `-` means no rack.
 fn brokers(racks: &str) -> Vec<Broker> {
-    let broker =
-        |(id, rack): (i32, char)| Broker { id, rack: (rack != '-').then(|| rack.into()), leaving: false };
+    let broker = |(id, rack): (i32, char)| Broker {
+        id,
+        rack: (rack != '-').then(|| rack.into()),
+        leaving: false,
+        room: Room::UNLIMITED,
+    };
     (0..).zip(racks.chars()).map(broker).collect()
 }
 
@@ -137,7 +141,8 @@ fn replica_sets(cluster: &Cluster, partition: &Partition) -> Vec<(Vec<i32>, usiz
     if partition.pinned {
         return vec![(old.clone(), 0)];
     }
-    let required = racks(cluster, old).min(racks(cluster, &staying));
+    let wanted = if staying.len() == cluster.brokers.len() { old.len() } else { racks(cluster, old) };
+    let required = wanted.min(racks(cluster, &staying));
     let keeps = |new: &Vec<i32>| old.iter().all(|id| new.contains(id) || !staying.contains(id));
     let subset = |mask: u32| staying.iter().copied().filter(|id| mask >> id & 1 == 1).collect::<Vec<_>>();
     let sets = (0..1 << cluster.brokers.len()).map(subset).filter(|new| new.len() == old.len());
@@ -310,5 +315,67 @@ fn raising_the_partitions_of_one_broker_spreads_the_copies_and_the_leaders() {
     for id in 1..5 {
         assert_eq!(moves.iter().filter(|one| one.to.contains(&id)).count(), 5000);
         assert_eq!(moves.iter().filter(|one| one.to[0] == id).count(), 2000);
+    }
+}
+
+#[test]
+fn a_rebalance_restores_the_racks_with_one_copy_for_each_missing_rack() {
+    let cluster = round_robin("ababcc", 4, 2, 12, 3);
+    let moves = plan(&cluster, TOLERANCE);
+    let after = executed(&cluster, &moves);
+    assert!(after.partitions.iter().all(|one| racks(&after, &one.replicas) == 3));
+    assert_eq!((copies(&moves), replica_counts(&after)), (24, vec![12; 6]));
+}
+
+#[test]
+fn rack_repair_stops_at_the_disk_limit() {
+    let mut cluster = round_robin("aab", 2, 1, 6, 2);
+    cluster.partitions.iter_mut().for_each(|one| one.bytes = GIB);
+    cluster.brokers[2].room = Room::Bytes(2 * GIB);
+    assert_eq!(replica_counts(&executed(&cluster, &plan(&cluster, TOLERANCE)))[2], 2);
+}
+
+#[test]
+fn a_cordoned_or_full_broker_gets_not_even_an_empty_replica() {
+    let mut cluster = round_robin("-----", 3, 1, 12, 2);
+    (cluster.brokers[0].leaving, cluster.brokers[3].room) = (true, Room::None);
+    let counts = replica_counts(&executed(&cluster, &plan(&cluster, TOLERANCE)));
+    assert_eq!(counts, [0, 8, 8, 0, 8]);
+}
+
+#[test]
+fn no_plan_exceeds_a_room_or_strands_a_replica_that_fits() {
+    for seed in 0..600 {
+        let mut random = Random(seed);
+        let mut cluster = random_cluster(&mut random, 9, 40, true);
+        cluster.brokers[0].leaving = seed % 3 == 0;
+        for broker in &mut cluster.brokers {
+            let gib = random.within(0..30) as u64;
+            broker.room = if gib < 5 { Room::None } else { Room::Bytes((gib - 5) * GIB) };
+        }
+        let moves = if seed % 3 == 1 { raise(&cluster, 2, TOLERANCE) } else { plan(&cluster, TOLERANCE) };
+        let after = executed(&cluster, &moves);
+        for broker in &cluster.brokers {
+            let received = moves.iter().filter(|one| one.added().any(|id| id == broker.id));
+            let received: Vec<u64> = received.map(|one| one.bytes).collect();
+            assert!(
+                received.is_empty() || broker.room.after(received.iter().sum()) != Room::None,
+                "seed {seed}"
+            );
+        }
+        for (old, new) in cluster.partitions.iter().zip(&after.partitions) {
+            let distinct = BTreeSet::from_iter(&new.replicas);
+            assert!(
+                distinct.len() >= old.replicas.len() && distinct.iter().all(|id| **id >= 0),
+                "seed {seed}"
+            );
+            let is_stranded = !old.pinned && cluster.brokers[0].leaving && new.replicas.contains(&0);
+            let fits = |broker: &Broker| {
+                let received = moves.iter().filter(|one| one.added().any(|id| id == broker.id));
+                let room = broker.room.after(received.map(|one| one.bytes).sum());
+                !new.replicas.contains(&broker.id) && room.after(new.bytes) != Room::None
+            };
+            assert!(!is_stranded || !cluster.brokers.iter().any(fits), "seed {seed}: {new:?}");
+        }
     }
 }
