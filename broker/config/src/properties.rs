@@ -118,6 +118,11 @@ impl Properties {
         self.resolved.written(key).or_else(|| self.get(key))
     }
 
+    /// The file that a config provider has read as the whole value.
+    pub(crate) fn file_of(&self, key: &str) -> Option<&std::path::Path> {
+        self.resolved.file(key)
+    }
+
     /// The value that DescribeConfigs shows. Free text keeps its placeholders, since it may be a secret. A
     /// number, a flag or a choice cannot be one, and is shown resolved.
     pub fn described(&self, name: &str) -> Option<&str> {

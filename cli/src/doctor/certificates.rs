@@ -31,7 +31,7 @@ pub(super) fn of_listeners(config: &BrokerConfig) -> Vec<Finding> {
     }
     let check = |(der, names): (Vec<u8>, Vec<&str>)| {
         let place = format!("in ssl.keystore.location of listener {}", listed(&names));
-        let fix = "Renew it in the same file, which a running broker reloads within 10 s";
+        let fix = "Renew it in the same file, which a running broker reloads within 10 s. Text in the configuration needs a restart";
         Some(check_expiry(&Certificate::parse(&der, &place, false)?, fix))
     };
     listeners.into_iter().filter_map(check).chain(other_hosts).collect()

@@ -113,9 +113,13 @@ impl<'a> OfListener<'a> {
                 )));
             }
         };
-        let mut given = String::new();
+        // Texts that are whole files are read from those, so that a renewal takes effect.
+        let (mut given, mut files) = (String::new(), Vec::new());
         for key in texts {
-            given.extend(self.text(key)?.map(|text| text + "\n"));
+            let Some(text) = self.text(key)? else { continue };
+            given += &(text + "\n");
+            let prefix = if self.own(key).is_some() { self.prefix.as_str() } else { "" };
+            files.push(self.reader.properties.file_of(&format!("{prefix}{key}")).map(Into::into));
         }
         let location = format!("ssl.{name}.location");
         let has_own_text = texts.iter().any(|key| self.own(key).is_some_and(|text| !text.is_empty()));
@@ -130,7 +134,10 @@ impl<'a> OfListener<'a> {
                 )));
             }
             (Some(path), _) if !has_own_text => StoreSource::File(path.into()),
-            _ => StoreSource::Text(Secret(given)),
+            _ => match files.into_iter().collect() {
+                Some(files) => StoreSource::Files(files),
+                None => StoreSource::Text(Secret(given)),
+            },
         };
         let (password, key_password) =
             (self.secret(&format!("ssl.{name}.password"))?, self.secret("ssl.key.password")?);
@@ -394,6 +401,25 @@ mod tests {
     }
 
     /// As in Kafka since 2.8, a broker-wide `ssl.client.auth` applies only to listeners without SASL.
+    #[test]
+    fn pem_text_that_is_a_whole_file_of_a_directory_provider_is_read_from_that_file() {
+        let dir = env!("CARGO_MANIFEST_DIR");
+        let source = |key: &str, value: &str| {
+            let provider = "org.apache.kafka.common.config.provider.DirectoryConfigProvider";
+            let settings =
+                [("config.providers", "dir"), ("config.providers.dir.class", provider), (key, value)];
+            config(&settings).listeners.remove(0).tls.unwrap().truststore.unwrap().source
+        };
+        let placeholder = format!("${{dir:{dir}:Cargo.toml}}");
+        for key in ["ssl.truststore.certificates", "listener.name.a.ssl.truststore.certificates"] {
+            assert_eq!(
+                source(key, &placeholder),
+                StoreSource::Files(vec![format!("{dir}/Cargo.toml").into()])
+            );
+            assert!(matches!(source(key, &placeholder.repeat(2)), StoreSource::Text(_)));
+        }
+    }
+
     #[test]
     fn a_sasl_listener_requires_client_certificates_only_with_its_own_prefix() {
         let all = [("ssl.client.auth", "required"), ("ssl.truststore.location", "/t")];

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
 
 use arc_swap::ArcSwap;
-use thalweg_config::{Store, StoreSource, TlsSettings};
+use thalweg_config::{Store, TlsSettings};
 use thalweg_security::client::TlsOptions;
 use thalweg_security::keystore;
 
@@ -82,7 +82,8 @@ impl<T, S: Stores> Reloadable<T, S> {
                 *known = now;
                 self.current.store(Arc::new(made));
                 self.certificate.store(certificate(&self.settings));
-                tracing::info!("{}: reloaded the TLS certificates", self.what);
+                let files = Vec::from_iter(files(&self.settings).map(|path| path.display().to_string()));
+                tracing::info!("{}: reloaded the TLS certificates in {}", self.what, files.join(", "));
             }
             Err(error) => {
                 let failure = (now, error.to_string());
@@ -107,14 +108,12 @@ fn certificate(settings: &impl Stores) -> Arc<Vec<u8>> {
     Arc::new(identity.and_then(|identity| Some(identity.chain.first()?.to_vec())).unwrap_or_default())
 }
 
+fn files(settings: &impl Stores) -> impl Iterator<Item = &PathBuf> {
+    settings.stores().into_iter().flatten().flat_map(|store| store.source.files())
+}
+
 fn written(settings: &impl Stores) -> Vec<Option<SystemTime>> {
-    let path = |store: &Store| match &store.source {
-        StoreSource::File(path) => Some(path.clone()),
-        StoreSource::Text(_) => None,
-    };
-    let stores = settings.stores().into_iter().flatten();
-    let written = |path: PathBuf| std::fs::metadata(path).and_then(|file| file.modified()).ok();
-    stores.filter_map(path).map(written).collect()
+    files(settings).map(|path| std::fs::metadata(path).and_then(|file| file.modified()).ok()).collect()
 }
 
 #[cfg(test)]

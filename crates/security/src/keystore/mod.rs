@@ -34,8 +34,20 @@ pub enum StoreKind {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StoreSource {
     File(PathBuf),
+    /// PEM files that are read as one, such as the key and the certificate of a Kubernetes Secret.
+    Files(Vec<PathBuf>),
     /// Inline PEM text from the configuration.
     Text(Secret),
+}
+
+impl StoreSource {
+    pub fn files(&self) -> &[PathBuf] {
+        match self {
+            StoreSource::File(path) => std::slice::from_ref(path),
+            StoreSource::Files(paths) => paths,
+            StoreSource::Text(_) => &[],
+        }
+    }
 }
 
 /// A store of certificates, or of a private key with its chain.
@@ -65,8 +77,8 @@ pub struct StoreError {
 /// Creates an error that names the store.
 fn failed(store: &Store, why: impl ToString) -> StoreError {
     let name = match &store.source {
-        StoreSource::File(path) => path.display().to_string(),
         StoreSource::Text(_) => "PEM text in the configuration".to_owned(),
+        source => Vec::from_iter(source.files().iter().map(|path| path.display().to_string())).join(" and "),
     };
     StoreError { store: name, why: why.to_string() }
 }
@@ -182,11 +194,19 @@ fn first_usable<T>(store: &Store, results: Vec<Result<T, String>>) -> Result<(T,
     Ok((first, usable.collect()))
 }
 
+/// Environment variables and templates leave line breaks escaped.
+fn unescaped(pem: &str) -> Vec<u8> {
+    pem.replace("\\r", "\r").replace("\\n", "\n").into_bytes()
+}
+
 fn contents(store: &Store, usage: Usage) -> Result<Contents, String> {
     let data = match &store.source {
         StoreSource::File(path) => std::fs::read(path).map_err(|error| error.to_string())?,
-        // Environment variables and templates leave line breaks escaped.
-        StoreSource::Text(text) => text.0.replace("\\r", "\r").replace("\\n", "\n").into_bytes(),
+        StoreSource::Files(paths) => {
+            let texts = paths.iter().map(std::fs::read_to_string).collect::<Result<Vec<_>, _>>();
+            unescaped(&texts.map_err(|error| error.to_string())?.join("\n"))
+        }
+        StoreSource::Text(text) => unescaped(&text.0),
     };
     let (kind, password) =
         (usage.setting("type"), store.password.as_ref().map(|password| password.0.as_str()));

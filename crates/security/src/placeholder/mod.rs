@@ -8,6 +8,7 @@ mod provider;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
+use std::path::{Path, PathBuf};
 
 use crate::java_options::JavaOptions;
 use provider::Provider;
@@ -40,6 +41,8 @@ struct Origin {
     written: String,
     /// Each placeholder, with the text that replaced it.
     replaced: Vec<(String, String)>,
+    /// The file whose content is the whole value.
+    file: Option<PathBuf>,
 }
 
 impl fmt::Debug for Resolved {
@@ -101,6 +104,7 @@ impl Providers {
 
     fn substitute(&self, written: &str) -> Result<(String, Origin), String> {
         let (mut text, mut replaced, mut rest) = (String::new(), Vec::new(), written);
+        let mut file = None;
         while let Some(placeholder) = find(rest) {
             // The placeholder is not shown: without a provider, it may be part of a password.
             let provider = self.0.get(placeholder.alias).ok_or_else(|| {
@@ -113,6 +117,9 @@ impl Providers {
             let found = provider
                 .get(placeholder.path, placeholder.key)
                 .map_err(|why| format!("cannot resolve {} ({PROVIDERS}): {why}", shown.escape_debug()))?;
+            if matches!(provider, Provider::Directory(_)) && shown == written.trim() {
+                file = Some(Path::new(placeholder.path).join(placeholder.key));
+            }
             text.extend([&rest[..placeholder.at.start], &found]);
             if text.len() as u64 > provider::TEXT_BYTES_MAX {
                 return Err(format!("the resolved value exceeds {} bytes", provider::TEXT_BYTES_MAX));
@@ -120,7 +127,7 @@ impl Providers {
             replaced.push((shown.to_owned(), found));
             rest = &rest[placeholder.at.end..];
         }
-        Ok((text + rest, Origin { written: written.to_owned(), replaced }))
+        Ok((text + rest, Origin { written: written.to_owned(), replaced, file }))
     }
 }
 
@@ -128,6 +135,11 @@ impl Resolved {
     /// The value of `name` with its placeholders; None if it had none.
     pub fn written(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(|origin| origin.written.as_str())
+    }
+
+    /// The file that a directory provider has read as the whole value of `name`.
+    pub fn file(&self, name: &str) -> Option<&Path> {
+        self.0.get(name)?.file.as_deref()
     }
 
     /// Removes the record for `name`, which has been given a new value.
@@ -206,7 +218,7 @@ pub(crate) fn parse(text: &str) {
     assert!(text[found.at.clone()].starts_with("${") && text[found.at].ends_with('}'));
     assert!(Providers::default().substitute(text).is_err());
     let replaced = vec![(String::new(), found.key.to_owned())];
-    let origin = Origin { written: String::new(), replaced };
+    let origin = Origin { written: String::new(), replaced, file: None };
     Resolved(BTreeMap::from([(found.alias.to_owned(), origin)])).redact(text);
 }
 

@@ -279,3 +279,16 @@ fn damaged_certificates_and_stores_cause_no_panic() {
         }
     }
 }
+
+/// A renewal replaces the two files one after the other, and a reload in between must keep the old pair.
+#[test]
+fn a_key_and_a_chain_in_two_files_are_one_store_only_while_they_match() {
+    let files = Files::new();
+    let paths = ["key.pem", "chain.pem"].map(|name| files.dir.path().join(name));
+    let store =
+        Store { source: StoreSource::Files(paths.into()), ..files.write("key.pem", files.key.trim_end()) };
+    assert_eq!(chain_of(&store), Ok(ders(&files.chain)));
+    files.write("key.pem", files.openssl("genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256"));
+    let error = chain_of(&store).unwrap_err();
+    assert!(error.contains("key.pem and ") && error.contains("chain.pem"), "{error}");
+}
