@@ -10,7 +10,7 @@ use thalweg_statistics::{Counters, kafka_name};
 use crate::exposition::{Exposition, Kind};
 use crate::replicas::Replicas;
 use crate::view::View;
-use crate::{etcd, groups, kafka, process, tiered, topics};
+use crate::{certificates, etcd, groups, in_sync, kafka, process, tiered, topics};
 
 /// The response to `/metrics`.
 pub(crate) fn write(view: &View<'_>) -> String {
@@ -20,6 +20,7 @@ pub(crate) fn write(view: &View<'_>) -> String {
     refusals(&mut out, view);
     quotas(&mut out, view);
     connections(&mut out, view);
+    certificates::write(&mut out, view);
     logs(&mut out, view);
     topics_by_name(&mut out, view);
     groups::write(&mut out, view);
@@ -119,6 +120,10 @@ fn connections(out: &mut Exposition, view: &View<'_>) {
     out.counter("thalweg_received_bytes_total", "Bytes received from clients and other brokers.", received);
     let sent = sum(|counters| counters.sent_bytes.get());
     out.counter("thalweg_sent_bytes_total", "Bytes sent to clients and other brokers.", sent);
+    let handshakes = sum(|counters| counters.failed_handshakes.get());
+    out.counter("thalweg_failed_handshakes_total", "TLS handshakes of clients that have failed.", handshakes);
+    let logins = sum(|counters| counters.failed_logins.get());
+    out.counter("thalweg_failed_logins_total", "SASL logins that were refused.", logins);
     let open = view.sum(|sample| sample.connections as u64);
     out.gauge("thalweg_connections", "Open connections.", open);
     let mut family =
@@ -231,6 +236,12 @@ fn directories(out: &mut Exposition, view: &View<'_>) {
         "1 if the disk of a log directory hangs, or completes hardly any commits.",
     );
     all.iter().for_each(|(path, dir)| slow.sample(&[("directory", path)], u8::from(dir.is_slow)));
+    let mut full = out.family(
+        Kind::Gauge,
+        "thalweg_disk_full",
+        "1 if a log directory refuses records for lack of space.",
+    );
+    all.iter().for_each(|(path, dir)| full.sample(&[("directory", path)], u8::from(dir.is_full)));
     let mut free = out.family(Kind::Gauge, "thalweg_disk_free_bytes", "Free disk space of a log directory.");
     let space = || all.iter().filter_map(|(path, dir)| Some((path, dir.space?)));
     space().for_each(|(path, (bytes, _))| free.sample(&[("directory", path)], bytes));
@@ -294,7 +305,8 @@ fn shards(out: &mut Exposition, view: &View<'_>) {
 }
 
 fn replicas(out: &mut Exposition, view: &View<'_>) {
-    let Replicas { here, led, under_replicated, under_minimum, offline } = Replicas::of(view);
+    let Replicas { here, led, under_replicated, under_minimum, offline, out_of_sync, narrow, brokers_down } =
+        Replicas::of(view);
     out.gauge("thalweg_partitions", "Partitions that have a replica on this broker.", here);
     out.gauge("thalweg_leaders", "Partitions that this broker leads.", led);
     let help = "Partitions that this broker leads with fewer in-sync replicas than their replication factor.";
@@ -302,6 +314,20 @@ fn replicas(out: &mut Exposition, view: &View<'_>) {
     let help = "Partitions that this broker leads with an ISR smaller than min.insync.replicas. They reject acks=all.";
     out.gauge("thalweg_under_min_isr_partitions", help, under_minimum);
     out.gauge("thalweg_offline_partitions", "Partitions in the cluster that have no leader.", offline);
+    out.gauge(
+        "thalweg_out_of_sync_replicas",
+        "Replicas on this broker that are not in the ISR.",
+        out_of_sync,
+    );
+    let help = "Committed records that the followers on this broker know they lack.";
+    out.gauge("thalweg_replica_lag_records", help, in_sync::lag_records(view));
+    let help = "Partitions that this broker leads whose replicas could span more racks.";
+    out.gauge("thalweg_rack_violating_partitions", help, narrow);
+    out.gauge(
+        "thalweg_brokers_down",
+        "Brokers in the cluster that have replicas and do not run.",
+        brokers_down.len(),
+    );
     out.gauge(
         "thalweg_active_controller",
         "1 if this broker is the active controller.",

@@ -1,6 +1,7 @@
-//! What the server tells this crate about its APIs and its connections.
+//! What the server tells this crate about its APIs, its listeners and its connections.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use thalweg_net::Encryption;
 
@@ -23,4 +24,10 @@ pub trait ConnectionCounts {
 
     /// The bytes of unsent responses.
     fn unsent_bytes(&self) -> usize;
+}
+
+/// The listeners, as one shard knows them.
+pub trait ServedCertificates {
+    /// Each TLS listener's name, and when the certificate that it presents is valid, in seconds since 1970. Only shard 0 has them.
+    fn validities(&self) -> Vec<(String, Range<i64>)>;
 }

@@ -10,7 +10,7 @@ use crate::bounds::{HTTP_HEAD_BYTES_MAX, HTTP_HEADERS_MAX, HTTP_TIMEOUT};
 use crate::exposition::CONTENT_TYPE;
 use crate::host::Hosts;
 use crate::view::{Source, View};
-use crate::{families, health, status};
+use crate::{families, health, in_sync, status};
 
 /// The status page. It polls `/status.json`.
 const PAGE: &str = include_str!("page.html");
@@ -88,13 +88,20 @@ pub(crate) fn respond_with<'a>(source: &Source, view: impl FnOnce() -> View<'a>,
             problems if problems.is_empty() => Response::text("200 OK", "ok\n"),
             problems => Response::text("503 Service Unavailable", problems.join("\n") + "\n"),
         },
-        "/readyz" if source.is_serving() => {
-            match source.not_ready().or_else(|| health::stuck_shards(&view()).next()) {
+        "/readyz" | "/readyz/in-sync" if source.is_serving() => {
+            let obstacle = || {
+                let view = view();
+                let stuck = health::stuck_shards(&view).next();
+                stuck.or_else(|| (path != "/readyz").then(|| in_sync::obstacle(&view))?)
+            };
+            match source.not_ready().or_else(obstacle) {
                 None => Response::text("200 OK", "ok\n"),
                 Some(why) => Response::text("503 Service Unavailable", why + "\n"),
             }
         }
-        "/readyz" => Response::text("503 Service Unavailable", "the broker is starting or shutting down\n"),
+        "/readyz" | "/readyz/in-sync" => {
+            Response::text("503 Service Unavailable", "the broker is starting or shutting down\n")
+        }
         _ => Response::text("404 Not Found", "not found; try /, /metrics, /healthz or /readyz\n"),
     }
 }

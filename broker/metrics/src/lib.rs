@@ -15,6 +15,7 @@
 #![warn(unreachable_pub)]
 
 pub mod bounds;
+mod certificates;
 mod cluster;
 mod demand;
 mod etcd;
@@ -26,6 +27,7 @@ mod groups;
 mod health;
 mod host;
 mod http;
+mod in_sync;
 mod kafka;
 mod lag;
 mod listener;
@@ -45,7 +47,7 @@ mod tiered;
 mod topics;
 mod view;
 
-pub use frontend::{ApiName, ConnectionCounts};
+pub use frontend::{ApiName, ConnectionCounts, ServedCertificates};
 pub use listener::{MetricsListener, listen};
 pub use sampler::{KafkaSampler, Sampler, serve_samples};
 pub use shard::ShardMetrics;

@@ -1,6 +1,8 @@
 //! Partition counts by this broker's role and by replication state, from the metadata image.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
+
+use thalweg_metadata::MetadataImage;
 
 use crate::view::View;
 
@@ -16,6 +18,12 @@ pub(crate) struct Replicas {
     pub under_minimum: usize,
     /// Partitions in the cluster without a leader.
     pub offline: usize,
+    /// Replicas on this broker outside the ISR.
+    pub out_of_sync: usize,
+    /// Partitions that this broker leads whose replicas could span more racks.
+    pub narrow: usize,
+    /// The brokers that have replicas and are not live.
+    pub brokers_down: BTreeSet<i32>,
 }
 
 impl Replicas {
@@ -26,13 +34,18 @@ impl Replicas {
         let moving: HashMap<_, _> =
             sampled.filter_map(|one| Some(((one.id.topic, one.id.index), one.factor_during_move?))).collect();
         let mut found = Replicas::default();
-        let me = image.broker.id;
+        let (me, racks) = (image.broker.id, Racks::of(image));
         for topic in image.topics() {
             for (index, partition) in (0..).zip(&topic.partitions) {
                 let (replicas, in_sync) = (&partition.placement.replicas, partition.placement.isr.len());
                 found.here += usize::from(replicas.contains(&me));
                 found.offline += usize::from(!partition.has_leader());
+                found.out_of_sync +=
+                    usize::from(replicas.contains(&me) && !partition.placement.isr.contains(&me));
+                found.brokers_down.extend(replicas.iter().filter(|id| image.live_broker(**id).is_none()));
                 if partition.leader == me {
+                    found.narrow +=
+                        usize::from(!moving.contains_key(&(topic.id, index)) && racks.is_narrow(replicas));
                     found.led += 1;
                     let factor = moving.get(&(topic.id, index)).copied().unwrap_or(replicas.len());
                     let minimum =
@@ -43,5 +56,40 @@ impl Replicas {
             }
         }
         found
+    }
+}
+
+/// The racks of the live brokers that have one.
+struct Racks<'a> {
+    by_broker: HashMap<i32, &'a str>,
+    count: usize,
+}
+
+impl Racks<'_> {
+    fn of(image: &MetadataImage) -> Racks<'_> {
+        let live = image.brokers().keys().filter_map(|id| image.live_broker(*id));
+        let by_broker: HashMap<_, _> =
+            live.filter_map(|broker| Some((broker.id, broker.rack.as_deref()?))).collect();
+        Racks { count: by_broker.values().collect::<BTreeSet<_>>().len(), by_broker }
+    }
+
+    /// False if the rack of a replica is unknown.
+    fn is_narrow(&self, replicas: &[i32]) -> bool {
+        let used: Option<BTreeSet<_>> = replicas.iter().map(|id| self.by_broker.get(id)).collect();
+        used.is_some_and(|used| used.len() < self.count.min(replicas.len()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_partition_is_narrow_only_if_a_known_rack_is_unused_and_another_is_used_twice() {
+        let racks = Racks { by_broker: [(1, "a"), (2, "a"), (3, "b"), (4, "b")].into(), count: 2 };
+        assert!(racks.is_narrow(&[1, 2]));
+        assert!(
+            [&[1][..], &[1, 3], &[1, 2, 3], &[1, 2, 9]].iter().all(|replicas| !racks.is_narrow(replicas))
+        );
     }
 }

@@ -30,6 +30,8 @@ pub(crate) struct Sample {
     pub connections: usize,
     /// The TLS connections, by whether the kernel or user space encrypts them.
     pub encrypted: Vec<(Encryption, usize)>,
+    /// See [`ServedCertificates`](crate::ServedCertificates).
+    pub certificates: Vec<(String, std::ops::Range<i64>)>,
     /// The bytes of unsent responses.
     pub unsent_bytes: usize,
     pub zero_copy: ZeroCopyStats,
@@ -77,6 +79,8 @@ pub(crate) struct Directory {
     pub delays: DelayTotals,
     /// Free and total bytes at the last measurement.
     pub space: Option<(u64, u64)>,
+    /// It refuses records for lack of space.
+    pub is_full: bool,
 }
 
 /// The sampled state of one log.
@@ -89,6 +93,8 @@ pub(crate) struct Partition {
     pub is_settled_leader: bool,
     /// On the leader of a partition that is being reassigned: the number of replicas, without those that are being added.
     pub factor_during_move: Option<usize>,
+    /// On a follower: the records that it lacks of what the leader has committed.
+    pub lag: u64,
 }
 
 /// One shard's values for Kafka's metric names.

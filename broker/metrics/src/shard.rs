@@ -22,6 +22,8 @@ pub struct ShardMetrics {
     pub(crate) reassignment_demand: Demand,
     is_serving: AtomicBool,
     is_stopping: AtomicBool,
+    /// See [`in_sync`](crate::in_sync). Only shard 0 has it.
+    pub(crate) has_caught_up: AtomicBool,
     not_ready: Mutex<Option<NotReady>>,
     /// The log directories with their disks.
     pub(crate) disks: OnceLock<Vec<(PathBuf, Arc<Pulse>)>>,

@@ -12,7 +12,7 @@ use crate::cluster::Cluster;
 use crate::findings::Reassignments;
 use crate::refusals::Refusals;
 use crate::view::View;
-use crate::{etcd, health, lag, process, tiered, topics};
+use crate::{certificates, etcd, health, lag, process, tiered, topics};
 
 /// The response to `/status.json`.
 pub(crate) fn write(view: &View<'_>) -> String {
@@ -28,6 +28,7 @@ pub(crate) fn write(view: &View<'_>) -> String {
     // The first state with a problem is the page's headline. Only those of the first row fail a probe: a restart cures no other.
     let faults = [
         ("unhealthy", problems(view)),
+        ("certificate expired", certificates::problems(view)),
         ("refusing writes", Vec::from_iter(refusals.problem(&view.image))),
         ("etcd failing", etcd::faults(view)),
         ("tiered storage failing", Vec::from_iter(tiered::problem(view))),

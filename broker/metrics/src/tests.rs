@@ -22,6 +22,7 @@ fn a_directory_that_failed_or_did_not_open_is_named() {
         write_latency: HistogramSnapshot::default(),
         delays: Default::default(),
         space: None,
+        is_full: false,
     };
     let directories = vec![directory("/good", None), directory("/bad", Some("sync: EIO"))];
     let shard = ShardMetrics::default();
@@ -146,6 +147,7 @@ fn responses_naming_payroll(settings: &[(&str, &str)]) -> String {
         write_latency: HistogramSnapshot::default(),
         delays: Default::default(),
         space: None,
+        is_full: false,
     };
     let partition = sample::Partition {
         id: PartitionId { topic: topic_id, index: 0 },
@@ -153,6 +155,7 @@ fn responses_naming_payroll(settings: &[(&str, &str)]) -> String {
         high_watermark: 0,
         is_settled_leader: false,
         factor_during_move: None,
+        lag: 0,
     };
     let shard = ShardMetrics::default();
     shard.set_serving(true);
@@ -204,4 +207,44 @@ fn super_users_and_urls_with_credentials_are_neither_described_nor_on_the_page()
         assert!(status.contains(name));
         assert_eq!([&described, &status].map(|text| text.contains("hunter2")), [is_shown; 2], "{value}");
     }
+}
+
+fn serving(sample: Sample) -> ShardMetrics {
+    let shard = ShardMetrics::default();
+    shard.set_serving(true);
+    shard.sample_request.respond(sample);
+    shard
+}
+
+#[test]
+fn a_broker_is_in_sync_from_when_it_has_first_caught_up() {
+    let behind = || {
+        let mut image = MetadataImage::sample_cluster();
+        image.broker.id = 3;
+        image
+    };
+    let source = source_of(behind(), serving(Sample::default()));
+    assert_eq!(respond(&source, "/readyz").status, "200 OK");
+    let response = respond(&source, "/readyz/in-sync");
+    assert!(
+        response.status.starts_with("503") && response.body.contains("4 of its replicas"),
+        "{response:?}"
+    );
+    let shards = || source.shards.clone();
+    for image in [MetadataImage::sample_cluster(), behind()] {
+        let later = Source { shards: shards(), ..source_of(image, ShardMetrics::default()) };
+        assert_eq!(respond(&later, "/readyz/in-sync").status, "200 OK");
+    }
+}
+
+#[test]
+fn an_expired_certificate_and_a_broker_that_is_down_have_metrics() {
+    let certificates = vec![("SSL".to_owned(), 100..200)];
+    let source =
+        source_of(MetadataImage::sample_cluster(), serving(Sample { certificates, ..Sample::default() }));
+    let metrics = respond(&source, "/metrics").body;
+    for line in ["thalweg_certificate_expiry_time_seconds{listener=\"SSL\"} 200", "thalweg_brokers_down 1"] {
+        assert!(metrics.lines().any(|one| one == line), "{line}");
+    }
+    assert!(respond(&source, "/status.json").body.contains("The certificate of listener SSL has expired"));
 }

@@ -66,6 +66,7 @@ pub(crate) struct ApiRequests {
 pub(crate) struct Directory<'a> {
     pub failure: Option<&'a str>,
     pub is_slow: bool,
+    pub is_full: bool,
     pub write_latency: HistogramSnapshot,
     pub delays: DelayTotals,
     /// Free and total bytes, as a shard last measured them.
@@ -172,6 +173,7 @@ impl View<'_> {
                     None => Some("it could not be opened at startup"),
                 };
                 directory.failure = directory.failure.or(failure);
+                directory.is_full |= part.is_some_and(|part| part.is_full);
                 directory.space = directory.space.or(part.and_then(|part| part.space));
                 directory.write_latency += part.map(|part| part.write_latency).unwrap_or_default();
                 directory.delays += part.map(|part| part.delays).unwrap_or_default();

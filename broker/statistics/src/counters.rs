@@ -29,6 +29,8 @@ pub struct Counters {
     /// The partition errors of Produce and Fetch requests, by error code.
     pub refused_produces: Refusals,
     pub refused_fetches: Refusals,
+    pub failed_handshakes: Counter,
+    pub failed_logins: Counter,
     /// Throttle time imposed on clients, by kind of quota.
     throttled_ms: [Counter; Kind::ALL.len()],
 }
@@ -50,6 +52,8 @@ impl Default for Counters {
             requests: (0..API_KEYS).map(|_| Requests::default()).collect(),
             refused_produces: Refusals::default(),
             refused_fetches: Refusals::default(),
+            failed_handshakes: Counter::default(),
+            failed_logins: Counter::default(),
             throttled_ms: Default::default(),
         }
     }

@@ -104,6 +104,7 @@ pub(super) fn log_failure(
     user: &str,
     reason: &str,
 ) {
+    services.counters.failed_logins.add(1);
     let listener = &client.listener.name;
     LoginFailure { peer: client.peer, listener, mechanism, user, reason }.log(services.io.cached_now());
 }

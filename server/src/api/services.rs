@@ -139,6 +139,7 @@ pub(crate) struct AuthenticationServices {
     /// Holds the SCRAM credentials and the delegation tokens.
     pub(crate) metadata: Arc<Metadata>,
     pub(crate) login_pace: LoginPace,
+    pub(crate) counters: Arc<Counters>,
     /// These two answer the probes of other brokers.
     pub(crate) authorizer: Authorizer,
     pub(crate) replicas: Rc<ReplicaManager>,

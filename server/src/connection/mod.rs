@@ -323,7 +323,10 @@ async fn run_connection(
 ) {
     let transport = match open_transport(connections, socket, &client.listener).await {
         Ok(transport) => transport,
-        Err(why) => return log_end(connections, &End::Handshake(why), &client),
+        Err(why) => {
+            connections.counters.failed_handshakes.add(1);
+            return log_end(connections, &End::Handshake(why), &client);
+        }
     };
     let encrypted = &connections.encrypted;
     let _counted =

@@ -98,6 +98,14 @@ impl Listeners {
     }
 }
 
+impl thalweg_metrics::ServedCertificates for Listeners {
+    fn validities(&self) -> Vec<(String, std::ops::Range<i64>)> {
+        let Some(applied) = self.applied() else { return Vec::new() };
+        let listeners = applied.setup.listeners.iter();
+        listeners.filter_map(|one| Some((one.settings.name.clone(), one.tls.as_ref()?.validity()?))).collect()
+    }
+}
+
 /// Where blocking work runs: reading files, resolving names and deriving keys.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Blocking {

@@ -22,7 +22,7 @@ pub use kafka::KafkaSampler;
 use crate::bounds::TOPICS_PER_TURN;
 use crate::sample::{Directory, Partition, ReplicaSample, Sample, TrafficSums};
 use crate::survey::Surveyor;
-use crate::{ApiName, ConnectionCounts, ShardMetrics};
+use crate::{ApiName, ConnectionCounts, ServedCertificates, ShardMetrics};
 
 /// The parts of a shard that are sampled.
 pub struct Sampler {
@@ -30,6 +30,7 @@ pub struct Sampler {
     pub metadata: Arc<Metadata>,
     pub metrics: Arc<ShardMetrics>,
     pub connections: Rc<dyn ConnectionCounts>,
+    pub certificates: Rc<dyn ServedCertificates>,
     /// The supported APIs that this broker offers with its control plane.
     pub offered_apis: Arc<[ApiName]>,
     pub groups: Rc<GroupCoordinator>,
@@ -84,6 +85,7 @@ pub(crate) async fn take_sample(sampler: &Sampler, traffic: &mut TrafficSums) ->
     Sample {
         connections: sampler.connections.open(),
         encrypted: sampler.connections.encrypted().into(),
+        certificates: sampler.certificates.validities(),
         unsent_bytes: sampler.connections.unsent_bytes(),
         zero_copy: sampler.shard.io.zero_copy_stats(),
         stalls: sampler.shard.io.stalls(),
@@ -113,12 +115,13 @@ pub(crate) async fn take_sample(sampler: &Sampler, traffic: &mut TrafficSums) ->
 fn partition(log: &Log, replicas: &ReplicaManager) -> Partition {
     let id = log.id();
     let is_settled_leader = replicas.is_leader(id) && !replicas.is_catching_up(id);
-    let factor_during_move = match replicas.status(log) {
-        ReplicaStatus::Leader(leader) if leader.is_reassigning => Some(leader.replication_factor),
-        _ => None,
+    let (factor_during_move, lag) = match replicas.status(log) {
+        ReplicaStatus::Leader(leader) if leader.is_reassigning => (Some(leader.replication_factor), 0),
+        ReplicaStatus::Follower { lag } => (None, lag),
+        _ => (None, 0),
     };
     let (size_bytes, high_watermark) = (log.size_bytes(), log.high_watermark().get());
-    Partition { id, size_bytes, high_watermark, is_settled_leader, factor_during_move }
+    Partition { id, size_bytes, high_watermark, is_settled_leader, factor_during_move, lag }
 }
 
 impl TrafficSums {
@@ -136,6 +139,7 @@ fn directories(sampler: &Sampler) -> Vec<Directory> {
         write_latency: volume.disk_space.write_latency.read(),
         delays: volume.disk_space.delays().totals(),
         space: volume.disk_space.space(),
+        is_full: volume.disk_space.check().is_err(),
     };
     sampler.shard.storage.volumes().iter().map(directory).collect()
 }

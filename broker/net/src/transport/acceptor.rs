@@ -70,6 +70,13 @@ impl Acceptor {
         self.config.certificate()
     }
 
+    /// When that certificate is valid, in seconds since 1970.
+    pub fn validity(&self) -> Option<std::ops::Range<i64>> {
+        let der = self.certificate();
+        let (_, parsed) = x509_parser::parse_x509_certificate(&der).ok()?;
+        Some(parsed.validity().not_before.timestamp()..parsed.validity().not_after.timestamp())
+    }
+
     /// Performs the TLS handshake with a client.
     ///
     /// # Errors
