@@ -12,6 +12,31 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is not responding"
 
+      # Where Prometheus discovers its targets, as on Kubernetes, a broker without a pod has no series `up`.
+      - alert: ThalwegBrokerMissing
+        expr: max by (job) (thalweg_brokers_down) > 0
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $value }} brokers that have replicas are down"
+          description: "Any broker's status page names them. Start them, or move their replicas with `thalweg decommission`."
+
+      - alert: ThalwegAbsent
+        expr: absent(up{job="thalweg"})
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: "Prometheus finds no broker to scrape"
+
+      # Under KRaft no broker is the controller, and all are unready without one.
+      - alert: ThalwegNoController
+        expr: sum by (job) (thalweg_active_controller) == 0 and max by (job) (thalweg_ready) == 0
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "The cluster has no active controller, so no partition fails over"
+          description: "Check etcd, ZooKeeper or the KRaft controllers. Each broker's /readyz has the reason."
+
       - alert: ThalwegNotReady
         expr: thalweg_ready == 0
         for: 5m
@@ -40,6 +65,65 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $value }} partitions led by {{ $labels.instance }} are under-replicated"
+
+      - alert: ThalwegReplicasFallBehind
+        expr: thalweg_out_of_sync_replicas > 0 and delta(thalweg_replica_lag_records[15m]) > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $value }} replicas on {{ $labels.instance }} are out of sync, and their lag grows"
+          description: "The copy will not end. Raise the replication throttle above the produce rate, or check the broker's disk and network."
+
+      - alert: ThalwegRacksNotSpanned
+        expr: sum by (job) (thalweg_rack_violating_partitions) > 0
+        for: 30m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $value }} partitions have several replicas in one rack, and none in another"
+          description: "The loss of that rack can stop their producers. Run `thalweg rebalance`."
+
+      - alert: ThalwegCertificateExpires
+        expr: |
+          thalweg_certificate_expiry_time_seconds - time()
+            < clamp_max((thalweg_certificate_expiry_time_seconds - thalweg_certificate_start_time_seconds) / 4, 30 * 86400)
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "The certificate of listener {{ $labels.listener }} on {{ $labels.instance }} is due for renewal"
+          description: "Renew it in the same file. If that is done, look for event=tls_reload_failed in the broker's log."
+
+      - alert: ThalwegCertificateAboutToExpire
+        expr: |
+          thalweg_certificate_expiry_time_seconds - time()
+            < clamp_max((thalweg_certificate_expiry_time_seconds - thalweg_certificate_start_time_seconds) / 10, 2 * 86400)
+        labels: {severity: page}
+        annotations:
+          summary: "The certificate of listener {{ $labels.listener }} on {{ $labels.instance }} has expired, or is about to"
+          description: "Clients and other brokers refuse an expired certificate. Renew it in the same file."
+
+      - alert: ThalwegLoginsFail
+        expr: rate(thalweg_failed_logins_total[5m]) > 0.1
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} keeps refusing SASL logins"
+          description: "The broker's log names the users and their addresses."
+
+      # A TCP health check of a TLS listener counts as a failed handshake too.
+      - alert: ThalwegHandshakesFail
+        expr: rate(thalweg_failed_handshakes_total[5m]) > 1
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "TLS handshakes with {{ $labels.instance }} keep failing"
+          description: "The broker's log has the cause and the client's address, with event=connection_closed."
+
+      - alert: ThalwegDiskFull
+        expr: max_over_time(thalweg_disk_full[2m]) == 1
+        labels: {severity: page}
+        annotations:
+          summary: "The disk of {{ $labels.directory }} on {{ $labels.instance }} is full, and refuses records"
+          description: "Shorten the retention of the largest topics, delete records, or enlarge the disk. Writes resume by themselves."
 
       - alert: ThalwegDirectoryFailed
         expr: thalweg_directory_failed == 1
