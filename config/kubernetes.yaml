@@ -60,10 +60,11 @@ metadata:
 spec:
   serviceName: thalweg
   replicas: 3
-  # After an outage no broker waits for another to start. Updates still replace one pod at a time.
+  # After an outage no broker waits for another to start.
   podManagementPolicy: Parallel
+  # A rolling update ignores the disruption budget, and would stop a pod while another is down. docs/install.md has the steps of an update.
   updateStrategy:
-    type: RollingUpdate
+    type: OnDelete
   minReadySeconds: 10
   selector:
     matchLabels:
@@ -135,23 +136,23 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 6
           # Tolerates a controller failover.
+          # A pod is ready only once it has caught up, so the disruption budget protects the other replicas until then.
           readinessProbe:
-            httpGet: {path: /readyz, port: metrics}
+            httpGet: {path: /readyz/in-sync, port: metrics}
             periodSeconds: 5
             timeoutSeconds: 5
             failureThreshold: 4
           lifecycle:
-            # A ready broker may still be catching up. This waits up to 3 minutes for all replicas to be in sync, so that a
-            # rolling restart does not take a partition below min.insync.replicas.
+            # For a pod that is deleted in spite of the budget. It waits up to 3 minutes until all replicas are known to be in sync.
             preStop:
               exec:
                 command:
                   - bash
                   - -c
                   - |
-                    while [ $SECONDS -lt 180 ] && timeout 20 kafka-topics.sh --bootstrap-server localhost:9092 \
-                      --command-config /etc/kafka/secrets/client.properties \
-                      --describe --under-replicated-partitions | grep -q Partition; do sleep 2; done
+                    until found=$(timeout 20 kafka-topics.sh --bootstrap-server localhost:9092 \
+                      --command-config /etc/kafka/secrets/client.properties --describe --under-replicated-partitions) &&
+                      [ -z "$found" ] || [ $SECONDS -ge 180 ]; do sleep 2; done
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
