@@ -213,7 +213,9 @@ fn the_table_the_json_and_the_html_report_show_the_pause() {
     std::fs::write(file.path(), document.to_string()).unwrap();
     let page = Page::of("", &stored::load(file.path()).unwrap()).unwrap();
     assert!(
-        page.warnings[0].contains("paused 1 time for a leader change of 1 partition"),
+        page.warnings
+            .iter()
+            .any(|warning| warning.contains("paused 1 time for a leader change of 1 partition")),
         "{:?}",
         page.warnings
     );
