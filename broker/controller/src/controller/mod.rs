@@ -43,3 +43,6 @@ pub(crate) use candidate::Candidate;
 pub(crate) use fence::depose;
 pub(crate) use state::{Election, ReassignmentError};
 pub use topics::TopicError;
+
+/// The controller epoch in UpdateMetadata of a partition whose state no controller has written yet.
+pub(crate) const UNWRITTEN: i32 = -1;

@@ -102,9 +102,11 @@ pub(super) fn is_deletion(topic: &UpdateMetadataTopic) -> bool {
     topic.partitions.iter().any(|partition| partition.leader == DELETED)
 }
 
-/// The partition's leader epoch and partition epoch, or None if the controller has sent none.
+/// The partition's leader epoch and partition epoch, or None if the controller cannot read them. Those of a partition without a state
+/// are lower than any others.
 fn epochs(partition: &UpdateMetadataPartition) -> Option<(i32, i32)> {
-    (partition.leader_epoch >= 0).then_some((partition.leader_epoch, partition.partition_epoch))
+    (partition.leader_epoch >= 0 || partition.controller_epoch == crate::controller::UNWRITTEN)
+        .then_some((partition.leader_epoch, partition.partition_epoch))
 }
 
 #[cfg(test)]
@@ -152,6 +154,14 @@ mod tests {
             [(2, 4), (3, 4), (3, 5), (3, 6), (4, 6), (-1, -1)].map(passes),
             [false, false, true, true, true, true]
         );
+    }
+
+    #[test]
+    fn a_late_request_does_not_take_back_the_first_state_of_a_partition() {
+        let mut unwritten = request(1, 7, -1, (-1, -1));
+        unwritten.topics[0].partitions[0].controller_epoch = crate::controller::UNWRITTEN;
+        assert!(passes_after(&unwritten, request(1, 7, 1, (0, 0))));
+        assert!(!passes_after(&request(1, 7, 1, (0, 0)), unwritten));
     }
 
     #[test]

@@ -10,6 +10,7 @@ use thalweg_protocol::control::{
 };
 use uuid::Uuid;
 
+use super::super::UNWRITTEN;
 use super::super::outbox::{Message, Name, Outbox, Subject};
 use super::super::partition::{Broker, Partition};
 use super::{State, Topic};
@@ -216,8 +217,31 @@ impl State {
         }
     }
 
+    /// The partitions of a topic that have no state yet, if the last is one of them. Keys are hashed by the number of partitions, those
+    /// of groups and transactions too, so no broker may see a topic without its last one.
+    fn unwritten_partitions(&self, topic: &str) -> Vec<UpdateMetadataPartition> {
+        let ends_unwritten = |topic: &&Topic| {
+            topic.deletion.is_none()
+                && topic.partitions.values().next_back().is_some_and(|last| !last.has_state())
+        };
+        let all =
+            self.topics.get(topic).filter(ends_unwritten).into_iter().flat_map(|topic| &topic.partitions);
+        let unwritten = all.filter(|(_, partition)| !partition.has_state());
+        let describe = |(index, partition): (&i32, &Partition)| UpdateMetadataPartition {
+            index: *index,
+            controller_epoch: UNWRITTEN,
+            leader: -1,
+            leader_epoch: -1,
+            isr: Vec::new(),
+            partition_epoch: -1,
+            replicas: partition.assigned.replicas.clone(),
+            offline_replicas: Vec::new(),
+        };
+        unwritten.map(describe).collect()
+    }
+
     pub(crate) fn update_metadata(&self, broker_epoch: i64, names: &[Name]) -> UpdateMetadataRequest {
-        let topics = self.by_topic(
+        let mut topics = self.by_topic(
             names,
             |name| name,
             |_, topic, index, partition| {
@@ -237,6 +261,9 @@ impl State {
                 })
             },
         );
+        topics
+            .iter_mut()
+            .for_each(|(name, _, partitions)| partitions.extend(self.unwritten_partitions(name)));
         let broker = |(id, broker): (&i32, &Broker)| {
             let endpoints = broker.node.endpoints().into_iter().map(|endpoint| UpdateMetadataEndpoint {
                 port: endpoint.port.into(),

@@ -90,3 +90,15 @@ fn a_request_for_an_earlier_incarnation_is_not_resent_to_the_next() {
     rig.state.failed(2, epoch, about);
     assert_eq!(lines(&rig.deliver(2)), ["metadata t-0 leader 1 offline []"]);
 }
+
+/// A share group's state went to partition 0 while the write of partition 1 was retried, and was never found again.
+#[test]
+fn a_topic_is_announced_with_all_partitions_although_only_the_first_is_written() {
+    let mut rig = Rig::new(&[1]);
+    rig.create("u", &[&[1], &[2], &[3]]);
+    let first = rig.state.due().remove(0);
+    rig.write(first);
+    let Some(Message::UpdateMetadata(request)) = rig.deliver(4).pop() else { panic!("no UpdateMetadata") };
+    let leaders = Vec::from_iter(request.topics[0].partitions.iter().map(|one| (one.index, one.leader)));
+    assert_eq!(leaders, [(0, 1), (1, -1), (2, -1)]);
+}
