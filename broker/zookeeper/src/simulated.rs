@@ -212,6 +212,10 @@ impl SimulatedZooKeeper {
             if !self.is_current(id, connection) || self.loses() {
                 return Ok(());
             }
+            // A request that follows the close would leave an ephemeral node without a session.
+            if self.sessions.borrow()[&id].closed {
+                continue;
+            }
             let response = self.respond(id, &frame).map_err(io::Error::other)?;
             self.publish();
             if self.loses() {
@@ -234,7 +238,7 @@ impl SimulatedZooKeeper {
         let (_, _, timeout_ms) = (from.int()?, from.long()?, from.int()?);
         let (id, password) = (from.long()?, from.buffer()?.to_vec());
         let mut sessions = self.sessions.borrow_mut();
-        let known = sessions.contains_key(&id) && password == id.to_be_bytes();
+        let known = sessions.get(&id).is_some_and(|session| !session.closed) && password == id.to_be_bytes();
         let mut to = Writer::default();
         if id != 0 && !known {
             to.int(0).int(0).long(0).buffer(&[0; 16]).bool(false);
