@@ -150,10 +150,12 @@ def respect_limits(cluster: Maintained) -> None:
         cluster.await_all(what, lambda _view: prints in cluster.tool("rebalance"))
 
     cluster.tool("configs --alter --broker 4 --add-config 'cordoned.log.dirs=*'")
-    await_plan("broker 4 is cordoned", "% full: 4.\n\nNo moves are needed")
+    await_plan("broker 4 is cordoned", "% full: 4.")
+    plan = cluster.tool("rebalance")
+    expect("the plan copies nothing", not re.search("The plan copies [1-9]", plan), plan)
     cluster.tool("decommission 3 --execute", "No broker has room for a replica of archive-0", code=1)
     cluster.tool("configs --alter --broker 4 --delete-config cordoned.log.dirs")
-    await_plan("broker 4 takes replicas", "The plan copies")
+    await_plan("broker 4 takes replicas", f"The plan copies {2 * PARTITIONS * 3 // 4} replicas")
 
 
 def add_broker(cluster: Maintained) -> None:
