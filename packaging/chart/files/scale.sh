@@ -1,0 +1,46 @@
+#!/bin/sh
+# shellcheck shell=dash
+# Takes brokers out of the cluster.
+
+# Succeeds once these brokers are empty and unregistered, also if they have never been members.
+decommission() { # ID...
+  local id
+  admin decommission "$@" --execute 2>&1 | tee /tmp/decommission && return 0
+  grep -q 'nothing to decommission' /tmp/decommission || return 1
+  [ $# = 1 ] || for id; do decommission "$id" || return 1; done
+}
+
+# Runs before the StatefulSet changes, so a failure leaves it as it is.
+empty_leaving_brokers() {
+  local running
+  running=$(kube get statefulset "$NAME" --ignore-not-found -o 'jsonpath={.spec.replicas}')
+  [ "${running:-0}" -gt "$REPLICAS" ] || return 0
+  say "Moving all replicas off the brokers from $REPLICAS on."
+  # shellcheck disable=SC2046
+  decommission $(seq "$REPLICAS" $((running - 1))) ||
+    die "The brokers could not be emptied, so their pods stay. Remove the cause above and repeat the upgrade, or keep replicas=$running."
+}
+
+# An emptied broker that restarts before its pod is deleted is a member again. Its claim, which is kept, shows that it has existed.
+retire_former_brokers() {
+  local claims id
+  claims=$(kube get persistentvolumeclaims -l "app.kubernetes.io/name=$NAME" -o name)
+  for id in $(echo "$claims" | sed -n "s|.*/data-$NAME-\([0-9]*\)\$|\1|p"); do
+    [ "$id" -ge "$REPLICAS" ] || continue
+    # A pod on a lost node is never gone.
+    for _ in $(seq 60); do
+      [ -n "$(kube get pod "$NAME-$id" --ignore-not-found -o name)" ] || break
+      sleep 2
+    done
+    decommission "$id" >/dev/null || die "Broker $id has no pod, and could not be retired: $(cat /tmp/decommission)"
+    say "Broker $id is retired. You can delete its claim data-$NAME-$id."
+  done
+}
+
+# When all brokers stop, each would wait for the others until the end of its grace period.
+stop_all_brokers() {
+  kube delete statefulset "$NAME" --cascade=orphan --ignore-not-found --wait=false
+  while [ -n "$(kube get statefulset "$NAME" --ignore-not-found -o name)" ]; do sleep 1; done
+  # shellcheck disable=SC2046
+  kube delete pods $(seq 0 $((REPLICAS - 1)) | sed "s/^/$NAME-/") --grace-period=10 --ignore-not-found --wait=false
+}
