@@ -34,16 +34,6 @@ pub const DESCRIBED_TOPICS_MAX: usize = 200;
 /// The maximum number of names that one finding lists. The others are only counted.
 pub const NAMES_SHOWN_MAX: usize = 10;
 
-/// Brokers whose bytes differ by less than this count as balanced, regardless of `--tolerance`.
-pub const BALANCE_TOLERANCE_BYTES_MIN: u64 = 64 << 20;
-
-/// The lowest `--throttle` of a rebalance, in bytes per second. A lower value probably lacks its unit.
-pub const BALANCE_THROTTLE_MIN: u64 = 1 << 10;
-
-/// How many partitions a rebalance copies at once, and how many it reorders at once. The throttle lists of
-/// that many fit in a topic setting.
-pub const BALANCE_MOVES_MAX: usize = 500;
-
 /// The maximum number of planning rounds of a rebalance while topics keep changing.
 pub const BALANCE_ROUNDS_MAX: usize = 10;
 

@@ -69,6 +69,7 @@ pub mod share_groups;
 pub mod storage;
 pub mod text_file;
 pub mod tool;
+pub mod top;
 pub mod topics;
 pub mod transactions;
 #[cfg(feature = "librdkafka")]

@@ -63,6 +63,9 @@ pub const TOOLS: &[Tool] = &[
     balance::REBALANCE,
     balance::DECOMMISSION,
     balance::REPLICATE,
+    balance::BALANCER,
+    balance::MAY_STOP,
+    crate::top::TOOL,
     #[cfg(feature = "librdkafka")]
     console_consumer::TOOL,
     #[cfg(feature = "librdkafka")]

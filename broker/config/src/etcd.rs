@@ -6,6 +6,7 @@ use std::fmt;
 use std::time::Duration;
 
 use thalweg_security::client::{TlsOptions, checks_names};
+use thalweg_security::keystore::{Store, StoreKind, StoreSource};
 use thalweg_security::{CipherSuites, Secret};
 
 use crate::connect_string::server;
@@ -123,10 +124,24 @@ fn prefix(text: &str) -> Result<String, ConfigError> {
     ))
 }
 
+fn keystore(reader: &Reader<'_>) -> Result<Option<Store>, ConfigError> {
+    let keystore = store(reader, "etcd.ssl.keystore")?;
+    match (reader.text("etcd.ssl.key.location")?, keystore) {
+        (None, keystore) => Ok(keystore),
+        (Some(key), Some(chain)) if chain.kind == StoreKind::Pem => {
+            let source = StoreSource::Files([&[key.into()], chain.source.files()].concat());
+            Ok(Some(Store { source, ..chain }))
+        }
+        _ => refuse(
+            "etcd.ssl.key.location needs a PEM file with the certificate chain in etcd.ssl.keystore.location",
+        ),
+    }
+}
+
 fn tls(reader: &Reader<'_>) -> Result<TlsOptions, ConfigError> {
     let names = checks_names(reader.raw("etcd.ssl.endpoint.identification.algorithm"));
     Ok(TlsOptions {
-        keystore: store(reader, "etcd.ssl.keystore")?,
+        keystore: keystore(reader)?,
         truststore: store(reader, "etcd.ssl.truststore")?,
         versions: (true, true),
         cipher_suites: CipherSuites::parse(""),
@@ -157,6 +172,13 @@ mod tests {
     }
 
     #[test]
+    fn the_key_may_have_a_file_of_its_own() {
+        let settings = [("etcd.ssl.key.location", "/tls.key"), ("etcd.ssl.keystore.location", "/tls.crt")];
+        let store = keystore(&Reader::new(&settings.into_iter().collect())).unwrap().unwrap();
+        assert_eq!(store.source.files(), ["/tls.key", "/tls.crt"].map(std::path::PathBuf::from));
+    }
+
+    #[test]
     fn a_mistaken_setting_stops_the_start_and_is_named() {
         for (settings, named) in [
             (&[("etcd.endpoint", "a")][..], "etcd.endpoint is not a setting"),
@@ -166,6 +188,7 @@ mod tests {
             (&[(ENDPOINTS, "http://a,https://b")], "plaintext URL"),
             (&[(ENDPOINTS, "a:2379/kafka")], "etcd.prefix"),
             (&[(ENDPOINTS, "a b")], "commas"),
+            (&[(ENDPOINTS, "a"), ("etcd.ssl.key.location", "/tls.key")], "etcd.ssl.keystore.location"),
             (&[(ENDPOINTS, "unix://a:1")], "is not http"),
             (&[(ENDPOINTS, "http://me:hunter2@a")], "etcd.password"),
             (&[(ENDPOINTS, "a"), ("etcd.password", "hunter2")], "etcd.username"),

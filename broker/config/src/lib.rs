@@ -16,6 +16,7 @@
 #![warn(unreachable_pub)]
 
 mod authorizer;
+mod balancer;
 pub mod bounds;
 mod broker;
 mod cluster;
@@ -46,6 +47,7 @@ mod transaction;
 mod zookeeper_tls;
 
 pub use authorizer::AuthorizerConfig;
+pub use balancer::{BalancerConfig, BalancerMode};
 pub use broker::BrokerConfig;
 pub use broker::credentials::{broker_credentials, broker_token_renewal};
 pub use broker::default_log_dir::default_log_dir;

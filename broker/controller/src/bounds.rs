@@ -168,3 +168,23 @@ pub(crate) const TIERING_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The `min.compaction.lag.ms` of a broker without a session: a century, which no record has reached.
 pub(crate) const PAUSED_COMPACTION_LAG_MS: u64 = 100 * 365 * 24 * 3_600_000;
+
+/// The time between two rounds of the balancer while it has nothing to do, and while it has. A change starts one earlier.
+pub(crate) const BALANCER_IDLE_INTERVAL: Duration = Duration::from_secs(10);
+pub(crate) const BALANCER_BUSY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The least pause after a round. It is longer if planning has taken long, so that planning uses at most a quarter of a core, and a
+/// twentieth in a steady cluster.
+pub(crate) const BALANCER_PAUSE_MIN: Duration = Duration::from_millis(100);
+pub(crate) const BALANCER_BUSY_PAUSE_FACTOR: u32 = 3;
+pub(crate) const BALANCER_IDLE_PAUSE_FACTOR: u32 = 20;
+
+/// How long the balancer waits for a broker's response.
+pub(crate) const BALANCER_CALL_MAX: Duration = Duration::from_secs(2);
+
+/// How long a request waits for the balancer's next round.
+pub(crate) const BALANCER_ROUND_WAIT_MAX: Duration = Duration::from_secs(15);
+
+/// More partitions are planned on a thread of their own, and a larger response is parsed there.
+pub(crate) const PARTITIONS_PLANNED_INLINE_MAX: usize = 500;
+pub(crate) const BYTES_PARSED_INLINE_MAX: usize = 64 << 10;

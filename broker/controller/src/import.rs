@@ -18,7 +18,7 @@ use crate::plane::{RESTORE, new_generation, quota_path, token_node};
 use crate::sanitizer::sanitized;
 
 /// The nodes that an import replaces, with their descendants. Others may belong to other applications.
-const REPLACED: [&str; 20] = [
+const REPLACED: [&str; 21] = [
     path::FEATURE,
     path::TOPICS,
     path::DELETE_TOPICS,
@@ -28,6 +28,7 @@ const REPLACED: [&str; 20] = [
     path::GROUP_RECORDS,
     path::GROUP_SUPPORT,
     path::MEMBERS,
+    path::BALANCER,
     "/config/brokers",
     "/config/clients",
     "/config/groups",

@@ -2,10 +2,11 @@
 //!
 //! Unknown fields are skipped, as in Kafka. Fields that older versions lack have their defaults.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use thalweg_balance::planner::Reason;
 use thalweg_config::Protocol;
 use thalweg_engine_core::format::topic_id;
 use thalweg_engine_core::reactor::Io;
@@ -40,6 +41,8 @@ pub mod path {
     pub const GROUP_RECORDS: &str = "/thalweg/group_records";
     /// The record of the cluster's members, including those that are down.
     pub const MEMBERS: &str = "/thalweg/members";
+    /// The balancer's [`Intent`](thalweg_balance::Intent).
+    pub const BALANCER: &str = "/thalweg/balancer";
 
     /// The persistent nodes that every broker creates if they are missing.
     pub const PERSISTENT: [&str; 15] = [
@@ -249,6 +252,12 @@ pub struct TopicNode {
     pub adding_replicas: BTreeMap<String, Vec<i32>>,
     #[serde(default)]
     pub removing_replicas: BTreeMap<String, Vec<i32>>,
+    /// The partitions whose replicas an operator has chosen.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub thalweg_pinned: BTreeSet<i32>,
+    /// The reassignments in progress that the balancer has started, each with its reason.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub thalweg_moves: BTreeMap<i32, Reason>,
 }
 
 impl TopicNode {

@@ -50,10 +50,10 @@ pub use alteration::{
 pub use broker::{AdvertisedListener, Broker, BrokerInfo};
 pub use catalog::{Catalog, ReplicaLayout, TopicSummary, check_replicas};
 pub use control_plane::{
-    Admin, Caller, ControlPlane, ControllerStatistics, Election, ElectionResult, FeatureRange, Forwarding,
-    InterBroker, InternalReplication, IsrOutcome, IsrProposal, LookupError, PartitionName, Pending,
-    Reassignment, ReassignmentError, ReassignmentTarget, SubscriptionChange, TokenUpdate,
-    UnregistrationError, UserSetting, remote_log_metadata_spec,
+    Admin, BalancerStatistics, Caller, ControlPlane, ControllerStatistics, Election, ElectionResult,
+    FeatureRange, Forwarding, InterBroker, InternalReplication, IsrOutcome, IsrProposal, LookupError,
+    PartitionName, Pending, Reassignment, ReassignmentError, ReassignmentTarget, Refusal, SubscriptionChange,
+    TokenUpdate, UnregistrationError, UserSetting, remote_log_metadata_spec,
 };
 pub use creation::{
     Creation, CreationError, CreationFault, MetricNames, NewTopic, PartitionBudget, TopicSpec,

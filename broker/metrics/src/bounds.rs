@@ -55,3 +55,27 @@ pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// The pause between two inspections of etcd.
 pub(crate) const ETCD_INSPECTION_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The time over which `thalweg top` and the status page measure rates. Consumers commit as often by default.
+pub(crate) const ACTIVITY_WINDOW: Duration = Duration::from_secs(5);
+
+/// How long a broker waits for another one's activity, and for any other response.
+pub(crate) const ACTIVITY_TIMEOUT: Duration = Duration::from_secs(9);
+pub(crate) const INQUIRY_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How many clients a shard counts by name. Beyond it, the less busy half is summed up.
+pub(crate) const CLIENTS_METERED_MAX: usize = 512;
+
+/// The most committed offsets in one request for their lag, and how many of them a shard looks up on its disk.
+pub(crate) const LAGS_PER_REQUEST: usize = 2000;
+pub(crate) const LAG_DISK_READS_MAX: usize = 32;
+
+/// More logs or offsets are processed on a thread of their own, and so is a larger message.
+pub(crate) const ITEMS_INLINE_MAX: usize = 2000;
+pub(crate) const BYTES_INLINE_MAX: usize = 64 << 10;
+
+/// The rows in each list of the status page's load.
+pub(crate) const STATUS_TOP_ROWS: usize = 20;
+
+/// How long `/may-stop` waits for the controller.
+pub(crate) const STOP_QUESTION_TIMEOUT: Duration = Duration::from_secs(8);

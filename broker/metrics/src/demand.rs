@@ -50,12 +50,17 @@ impl Demand {
         .await;
     }
 
+    /// Whether there has been a signal since the last call.
+    pub(crate) fn take(&self) -> bool {
+        std::mem::take(&mut self.state().is_signalled)
+    }
+
     /// On the shard: repeats `round` until there has been no signal for [`SURVEY_IDLE_AFTER`].
     pub(crate) async fn repeat(&self, io: &Io, round: impl AsyncFn()) {
         let mut signalled_at = io.now();
         loop {
             let started = io.now();
-            if std::mem::take(&mut self.state().is_signalled) {
+            if self.take() {
                 signalled_at = started;
             } else if started.since(signalled_at) >= SURVEY_IDLE_AFTER {
                 return;

@@ -10,7 +10,7 @@ use thalweg_statistics::{Counters, kafka_name};
 use crate::exposition::{Exposition, Kind};
 use crate::replicas::Replicas;
 use crate::view::View;
-use crate::{certificates, etcd, groups, in_sync, kafka, process, tiered, topics};
+use crate::{balancer, certificates, etcd, groups, in_sync, kafka, process, tiered, topics};
 
 /// The response to `/metrics`.
 pub(crate) fn write(view: &View<'_>) -> String {
@@ -28,6 +28,7 @@ pub(crate) fn write(view: &View<'_>) -> String {
     shards(&mut out, view);
     replicas(&mut out, view);
     tiered::write(&mut out, view);
+    balancer::write(&mut out, view);
     etcd::write(&mut out, view);
     kafka::write(&mut out, view);
     out.finish()

@@ -5,6 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
+use thalweg_balance::message::{Status, Top};
 use thalweg_engine_core::id::PartitionId;
 use thalweg_engine_core::io::Monotonic;
 use thalweg_metadata::Reassignment;
@@ -21,6 +22,9 @@ pub(crate) struct Findings {
     pub reassignments: Reassignments,
     /// This broker is not ready, but the other brokers list it as alive, so it has not been replaced as a coordinator.
     pub is_confirmed_alive: bool,
+    /// The cluster's load, and the balancer's status or why it is unknown. Only on shard 0, and None without a recent response.
+    pub top: Option<Arc<Top>>,
+    pub balancer: Option<Arc<Result<Status, String>>>,
 }
 
 /// The cluster's reassignments, as last reported to this broker.

@@ -1,16 +1,18 @@
-//! A minimal HTTP/1.1 server for scrapers, probes and browsers: one GET per connection.
+//! A minimal HTTP/1.1 server for scrapers, probes and browsers: one request per connection.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::time::Instant;
 
 use httparse::{EMPTY_HEADER, Request, Status};
+use percent_encoding::percent_decode_str;
+use thalweg_balance::stop::StopRequest;
 
 use crate::bounds::{HTTP_HEAD_BYTES_MAX, HTTP_HEADERS_MAX, HTTP_TIMEOUT};
 use crate::exposition::CONTENT_TYPE;
 use crate::host::Hosts;
 use crate::view::{Source, View};
-use crate::{families, health, in_sync, status};
+use crate::{balancer, families, health, in_sync, status};
 
 /// The status page. It polls `/status.json`.
 const PAGE: &str = include_str!("page.html");
@@ -18,6 +20,8 @@ const PAGE: &str = include_str!("page.html");
 const TEXT: &str = "text/plain; charset=utf-8";
 
 const FOREIGN_HOST: &str = "metrics.listener is on loopback, so the Host header must be localhost, an IP address or the host of that setting\n";
+
+const NOT_LOCAL: &str = "/may-stop asks for no login, so only programs on the broker's machine may use it. Elsewhere, run thalweg may-stop\n";
 
 /// An HTTP response.
 #[derive(Debug, PartialEq, Eq)]
@@ -49,19 +53,60 @@ pub(crate) fn serve(mut stream: &TcpStream, source: &Source, hosts: &Hosts) -> i
         };
         let mut headers = [EMPTY_HEADER; HTTP_HEADERS_MAX];
         let mut request = Request::new(&mut headers);
-        let response = match request.parse(&head[..length]) {
+        let parsed = request.parse(&head[..length]);
+        let target = request.path.unwrap_or_default();
+        let response = match parsed {
             Ok(Status::Partial) if length < head.len() => continue,
             Ok(Status::Partial) | Err(httparse::Error::TooManyHeaders) => {
                 Response::text("431 Request Header Fields Too Large", "request headers are too large\n")
             }
             Err(error) => Response::text("400 Bad Request", format!("{error}\n")),
             Ok(_) if !hosts.admit(request.headers) => Response::text("403 Forbidden", FOREIGN_HOST),
+            Ok(_) if target.split('?').next() == Some("/may-stop") => {
+                let is_local = stream.peer_addr()?.ip().to_canonical().is_loopback();
+                let is_from_page =
+                    request.headers.iter().any(|header| header.name.eq_ignore_ascii_case("origin"));
+                match request.method {
+                    Some("POST") if is_local && !is_from_page => may_stop(source, target),
+                    Some("POST") => Response::text("403 Forbidden", NOT_LOCAL),
+                    _ => Response::text(
+                        "405 Method Not Allowed",
+                        "use POST, because a yes takes the cluster's one permit to stop\n",
+                    ),
+                }
+            }
             Ok(_) if matches!(request.method, Some("GET" | "HEAD")) => {
-                respond(source, request.path.and_then(|target| target.split('?').next()).unwrap_or_default())
+                respond(source, target.split('?').next().unwrap_or_default())
             }
             Ok(_) => Response::text("405 Method Not Allowed", "only GET and HEAD are supported\n"),
         };
         return send(stream, &response, request.method != Some("HEAD"));
+    }
+}
+
+/// Asks the controller whether this broker may stop. Whatever is not a yes has status 503.
+fn may_stop(source: &Source, target: &str) -> Response {
+    let caller = match target
+        .split_once('?')
+        .map(|(_, query)| query.strip_prefix("caller=").filter(|name| !name.contains('&')))
+    {
+        Some(None) => return Response::text("400 Bad Request", "the only parameter is caller=NAME\n"),
+        caller => caller.flatten().map(|name| percent_decode_str(name).decode_utf8_lossy().into_owned()),
+    };
+    if let Err(fault) = (StopRequest { caller: caller.clone(), ..StopRequest::default() }).validate() {
+        return Response::text("400 Bad Request", fault + "\n");
+    }
+    let no = |why: &str| Response::text("503 Service Unavailable", format!("no: {why}\n"));
+    let Some(shard) = source.shards.first().filter(|_| source.is_serving()) else {
+        return no("The broker is starting or shutting down.");
+    };
+    match shard.stop_questions.ask(caller) {
+        Ok(Some(response)) => {
+            let status = if response.refusal.is_none() { "200 OK" } else { "503 Service Unavailable" };
+            Response::text(status, balancer::stop_text(&source.metadata.snapshot(), &response))
+        }
+        Ok(None) => no("This cluster's controller gives no permits. Run thalweg may-stop --without-permit."),
+        Err(error) => no(&format!("The controller cannot tell: {error}")),
     }
 }
 
@@ -77,6 +122,7 @@ pub(crate) fn respond_with<'a>(source: &Source, view: impl FnOnce() -> View<'a>,
         "/status.json" => {
             source.demand_lag();
             source.demand_reassignments();
+            source.demand_overview();
             let body = status::write(&view());
             Response { status: "200 OK", content_type: "application/json", body }
         }

@@ -16,7 +16,7 @@ pub(crate) fn obstacle(view: &View<'_>) -> Option<String> {
     if has_caught_up.load(Ordering::Relaxed) {
         return None;
     }
-    let reassignments = view.current_samples().next().map(|sample| sample.survey.reassignments.clone());
+    let reassignments = view.first_sample().map(|sample| sample.survey.reassignments.clone());
     match count_behind(&view.image, &reassignments.unwrap_or_default()) {
         0 => {
             has_caught_up.store(true, Ordering::Relaxed);

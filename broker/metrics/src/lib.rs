@@ -14,8 +14,10 @@
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]
 
+mod balancer;
 pub mod bounds;
 mod certificates;
+mod client_meter;
 mod cluster;
 mod demand;
 mod etcd;
@@ -28,6 +30,7 @@ mod health;
 mod host;
 mod http;
 mod in_sync;
+mod inquiry;
 mod kafka;
 mod lag;
 mod listener;
@@ -39,15 +42,19 @@ mod sample_request;
 mod sampler;
 mod shard;
 mod status;
+mod stop_question;
 mod survey;
 pub mod testing;
 #[cfg(test)]
 mod tests;
 mod tiered;
 mod topics;
+mod traffic;
 mod view;
 
+pub use client_meter::ClientMeter;
 pub use frontend::{ApiName, ConnectionCounts, ServedCertificates};
+pub use inquiry::{Inquiries, InquiryDependencies};
 pub use listener::{MetricsListener, listen};
 pub use sampler::{KafkaSampler, Sampler, serve_samples};
 pub use shard::ShardMetrics;

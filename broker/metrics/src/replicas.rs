@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use thalweg_metadata::MetadataImage;
+use thalweg_balance::Racks;
 
 use crate::view::View;
 
@@ -34,7 +34,9 @@ impl Replicas {
         let moving: HashMap<_, _> =
             sampled.filter_map(|one| Some(((one.id.topic, one.id.index), one.factor_during_move?))).collect();
         let mut found = Replicas::default();
-        let (me, racks) = (image.broker.id, Racks::of(image));
+        let live = image.brokers().keys().filter_map(|id| image.live_broker(*id));
+        let (me, racks) =
+            (image.broker.id, Racks::new(live.map(|broker| (broker.id, broker.rack.as_deref(), true))));
         for topic in image.topics() {
             for (index, partition) in (0..).zip(&topic.partitions) {
                 let (replicas, in_sync) = (&partition.placement.replicas, partition.placement.isr.len());
@@ -56,40 +58,5 @@ impl Replicas {
             }
         }
         found
-    }
-}
-
-/// The racks of the live brokers that have one.
-struct Racks<'a> {
-    by_broker: HashMap<i32, &'a str>,
-    count: usize,
-}
-
-impl Racks<'_> {
-    fn of(image: &MetadataImage) -> Racks<'_> {
-        let live = image.brokers().keys().filter_map(|id| image.live_broker(*id));
-        let by_broker: HashMap<_, _> =
-            live.filter_map(|broker| Some((broker.id, broker.rack.as_deref()?))).collect();
-        Racks { count: by_broker.values().collect::<BTreeSet<_>>().len(), by_broker }
-    }
-
-    /// False if the rack of a replica is unknown.
-    fn is_narrow(&self, replicas: &[i32]) -> bool {
-        let used: Option<BTreeSet<_>> = replicas.iter().map(|id| self.by_broker.get(id)).collect();
-        used.is_some_and(|used| used.len() < self.count.min(replicas.len()))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_partition_is_narrow_only_if_a_known_rack_is_unused_and_another_is_used_twice() {
-        let racks = Racks { by_broker: [(1, "a"), (2, "a"), (3, "b"), (4, "b")].into(), count: 2 };
-        assert!(racks.is_narrow(&[1, 2]));
-        assert!(
-            [&[1][..], &[1, 3], &[1, 2, 3], &[1, 2, 9]].iter().all(|replicas| !racks.is_narrow(replicas))
-        );
     }
 }

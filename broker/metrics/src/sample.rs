@@ -1,6 +1,6 @@
 //! A sample of shard-local state (sizes, disks, caches, groups), as a shard hands it to the HTTP threads.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,20 +9,20 @@ use thalweg_coordinator::group::Positions;
 use thalweg_engine_core::disk::DelayTotals;
 use thalweg_engine_core::id::PartitionId;
 use thalweg_engine_core::io::ZeroCopyStats;
-use thalweg_engine_core::log::{ColdTotals, Traffic};
+use thalweg_engine_core::log::ColdTotals;
 use thalweg_engine_core::meter::HistogramSnapshot;
 use thalweg_engine_core::reactor::Stalls;
-use thalweg_metadata::ControllerStatistics;
+use thalweg_metadata::{BalancerStatistics, ControllerStatistics};
 use thalweg_net::Encryption;
 use thalweg_replication::{ReplicaStatus, ReplicationTotals};
 use thalweg_share::ShareStatistics;
 use thalweg_statistics::refused_writes::Refused;
 use thalweg_statistics::{RequestTable, TopicTable};
 use thalweg_tiered::service::TopicStatistics;
-use uuid::Uuid;
 
 use crate::ApiName;
 use crate::findings::Findings;
+use crate::traffic::TrafficSums;
 
 /// One shard's state at the time of a scrape.
 #[derive(Default)]
@@ -48,6 +48,8 @@ pub(crate) struct Sample {
     /// The number of share sessions of the whole broker.
     pub share_sessions: usize,
     pub survey: Findings,
+    /// Only on the controller shard of the active controller.
+    pub balancer: Option<BalancerStatistics>,
     /// Present only with tiered storage. The entry without a name has the counts of deleted topics.
     pub tiered: Option<Vec<TopicStatistics>>,
     /// Why the object store cannot be read.
@@ -60,14 +62,6 @@ pub(crate) struct Sample {
     pub refused_writes: Vec<(Duration, Refused)>,
     /// The values for Kafka's metric names. Present only with `metrics.kafka.names.enable`.
     pub kafka: Option<KafkaSample>,
-}
-
-/// The produce and fetch traffic since startup.
-#[derive(Clone, Default)]
-pub(crate) struct TrafficSums {
-    pub all: Traffic,
-    /// The traffic of each existing topic.
-    pub by_topic: HashMap<Uuid, Traffic>,
 }
 
 /// The shard's part of a log directory.

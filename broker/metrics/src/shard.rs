@@ -1,6 +1,6 @@
 //! What crosses from a shard to the HTTP threads: its counters, its samples and the broker's readiness.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
@@ -11,6 +11,7 @@ use thalweg_statistics::Counters;
 
 use crate::demand::Demand;
 use crate::sample_request::SampleRequest;
+use crate::stop_question::StopQuestions;
 
 /// The state that a shard shares with the HTTP threads.
 #[derive(Default)]
@@ -20,6 +21,11 @@ pub struct ShardMetrics {
     pub(crate) lag_demand: Demand,
     /// Signalled when the status page needs the reassignments. Only shard 0 uses it.
     pub(crate) reassignment_demand: Demand,
+    /// Signalled when the status page needs the cluster's load and the balancer's status. Only shard 0 uses it.
+    pub(crate) overview_demand: Demand,
+    pub(crate) stop_questions: StopQuestions,
+    /// By log directory: the bytes that its file system keeps from users.
+    reserved: OnceLock<Vec<(PathBuf, u64)>>,
     is_serving: AtomicBool,
     is_stopping: AtomicBool,
     /// See [`in_sync`](crate::in_sync). Only shard 0 has it.
@@ -35,6 +41,26 @@ impl ShardMetrics {
     /// Creates the metrics state of all shards, in shard order.
     pub fn of_shards(shards: u16) -> Vec<Arc<ShardMetrics>> {
         (0..shards).map(|_| Arc::default()).collect()
+    }
+
+    /// Notes what the file systems reserve, so that a disk counts as full as `df` shows it. It blocks, so call it before the shards start.
+    pub fn measure_reserves(shards: &[Arc<ShardMetrics>], log_dirs: &[PathBuf]) {
+        let reserve = |dir: &PathBuf| {
+            let space = dir
+                .ancestors()
+                .chain([Path::new(".")])
+                .find_map(|path| nix::sys::statvfs::statvfs(path).ok())?;
+            Some((
+                dir.clone(),
+                space.blocks_free().saturating_sub(space.blocks_available()) * space.fragment_size(),
+            ))
+        };
+        let reserved = Vec::from_iter(log_dirs.iter().filter_map(reserve));
+        shards.iter().for_each(|shard| drop(shard.reserved.set(reserved.clone())));
+    }
+
+    pub(crate) fn reserved_bytes(&self, dir: &Path) -> u64 {
+        self.reserved.get().into_iter().flatten().find(|(path, _)| path == dir).map_or(0, |(_, bytes)| *bytes)
     }
 
     /// Sets whether the broker serves clients; false begins its shutdown. Called on shard 0.

@@ -12,16 +12,14 @@ use crate::cluster::Cluster;
 use crate::findings::Reassignments;
 use crate::refusals::Refusals;
 use crate::view::View;
-use crate::{certificates, etcd, health, lag, process, tiered, topics};
+use crate::{balancer, certificates, etcd, health, lag, process, tiered, topics};
 
 /// The response to `/status.json`.
 pub(crate) fn write(view: &View<'_>) -> String {
     let traffic = view.all_traffic();
     let lags = lag::of_groups(view, view.topics_max());
-    let first_shard = view.responses.first().filter(|response| !response.is_overdue);
-    let first_shard = first_shard.and_then(|response| response.sample.as_deref());
     let reassignments =
-        first_shard.map_or(Reassignments::Pending, |sample| sample.survey.reassignments.clone());
+        view.first_sample().map_or(Reassignments::Pending, |sample| sample.survey.reassignments.clone());
     // A starting broker's image says nothing about the cluster yet.
     let cluster = view.is_serving.then(|| Cluster::of(&view.image, &reassignments));
     let refusals = Refusals::of(view);
@@ -35,6 +33,7 @@ pub(crate) fn write(view: &View<'_>) -> String {
     ];
     let warnings = [
         ("cluster degraded", cluster.as_ref().map(Cluster::problems).unwrap_or_default()),
+        ("balancer blocked", balancer::warnings(view)),
         ("etcd degraded", etcd::warnings(view)),
         ("object store not claimed", Vec::from_iter(tiered::unclaimed(view))),
     ];
@@ -64,6 +63,8 @@ pub(crate) fn write(view: &View<'_>) -> String {
         "shards": shards(view),
         "known": view.image.topics().count(),
         "topics": topics(view),
+        "balancer": balancer::json(view),
+        "load": balancer::load_json(view),
         "etcd": etcd::json(view),
         "tiered": tiered::json(view),
         "groups": groups(view, &lags.lags),

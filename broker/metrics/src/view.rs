@@ -105,6 +105,11 @@ impl Source {
         }
     }
 
+    /// Keeps shard 0 asking for the cluster's load and the balancer's status. It does not wait.
+    pub(crate) fn demand_overview(&self) {
+        self.shards.first().filter(|_| self.is_serving()).inspect(|shard| shard.overview_demand.signal());
+    }
+
     /// Requests a sample from every shard, and waits for a bounded time.
     pub(crate) fn view(&self) -> View<'_> {
         let is_serving = self.is_serving();
@@ -138,6 +143,11 @@ impl View<'_> {
             .iter()
             .filter(|response| !response.is_overdue)
             .filter_map(|response| response.sample.as_deref())
+    }
+
+    /// The sample of shard 0, if it has responded in time. Only it has what concerns the whole broker.
+    pub(crate) fn first_sample(&self) -> Option<&Sample> {
+        self.responses.first().filter(|response| !response.is_overdue)?.sample.as_deref()
     }
 
     /// The sum of one value over all shards.

@@ -28,7 +28,7 @@ pub use endpoint::Endpoint;
 pub use lookup::look_up;
 pub use partition::{NamedPartition, listed_offset};
 pub use peer::Peer;
-pub use pool::{BrokerDirectory, PeerPool};
+pub use pool::{BrokerDirectory, INQUIRY_TAG, PeerPool};
 pub use thalweg_runtime::LogLimiter;
 pub use transport::{
     Acceptor, Encryption, TlsError, Transport, TrialClient, certificate_subject, connect_tls,

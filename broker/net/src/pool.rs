@@ -8,7 +8,10 @@ use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
+use bytes::Bytes;
+use kafka_protocol::messages::{
+    ApiVersionsRequest, ApiVersionsResponse, DescribeClusterRequest, DescribeClusterResponse,
+};
 use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 use thalweg_engine_core::reactor::Io;
 use thalweg_engine_core::reactor::sync::Semaphore;
@@ -114,6 +117,25 @@ impl PeerPool {
         connect(directory, broker).await?.client_request(api_key, version, request).await
     }
 
+    /// Sends one of Thalweg's own requests in [`INQUIRY_TAG`], and returns the response. None from a broker that does not know them.
+    ///
+    /// # Errors
+    /// The same as for [`request`](Self::request), and the broker's refusal.
+    pub async fn inquire(
+        &self,
+        directory: &impl BrokerDirectory,
+        broker: i32,
+        json: Vec<u8>,
+    ) -> io::Result<Option<Bytes>> {
+        let request = DescribeClusterRequest::default().with_unknown_tagged_field(INQUIRY_TAG, json.into());
+        let mut response: DescribeClusterResponse =
+            self.request(directory, broker, DESCRIBE_CLUSTER, &request).await?;
+        match response.error_code {
+            0 => Ok(response.unknown_tagged_fields.remove(&INQUIRY_TAG)),
+            _ => Err(io::Error::other(response.error_message.unwrap_or_default().to_string())),
+        }
+    }
+
     /// The highest version of an API that `broker` supports; -1 if it supports none.
     ///
     /// # Errors
@@ -147,7 +169,11 @@ impl PeerPool {
     }
 }
 
+/// The tagged field of DescribeCluster that carries the messages of `thalweg-balance`. Kafka numbers its own from 0.
+pub const INQUIRY_TAG: i32 = 10_117;
+
 const API_VERSIONS: (i16, i16) = (18, 3);
+const DESCRIBE_CLUSTER: (i16, i16) = (60, 0);
 
 async fn connect(directory: &impl BrokerDirectory, broker: i32) -> io::Result<Peer> {
     let at = directory.endpoint(broker);

@@ -1,13 +1,15 @@
 //! The replication state of a cluster member that all of its shards share.
 
+use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use thalweg_engine_core::id::PartitionId;
 
 use crate::suspicion::{HealthReport, Verdict};
-use crate::throttle::Throttle;
+use crate::throttle::{BalancerThrottle, Throttle};
 
 /// How a broker receives its roles from the controller. The replication rules depend on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,6 +47,7 @@ pub struct Membership {
     pub(crate) leader_throttle: Throttle,
     /// Limits the rate at which this broker fetches records from leaders.
     pub(crate) follower_throttle: Throttle,
+    pub(crate) balancer_throttle: BalancerThrottle,
     /// The [version](crate::replica::ReplicaTable::version) of the shards' replica tables.
     pub(crate) roles_version: Arc<AtomicU64>,
     is_stopping: AtomicBool,
@@ -68,6 +71,7 @@ impl Membership {
             broker_epoch: AtomicI64::new(-1),
             leader_throttle,
             follower_throttle,
+            balancer_throttle: BalancerThrottle::default(),
             roles_version: Arc::default(),
             is_stopping: AtomicBool::new(false),
             is_cut_off: AtomicBool::new(false),
@@ -98,6 +102,12 @@ impl Membership {
     /// This broker's epoch, or -1 until it is set.
     pub fn broker_epoch(&self) -> i64 {
         self.broker_epoch.load(Ordering::Acquire)
+    }
+
+    /// Limits the bytes per second that this broker sends, and those that it receives, for the replicas that the balancer is adding: each
+    /// partition with the broker that receives it.
+    pub fn set_balancer_throttle(&self, rate: u64, copies: HashSet<(PartitionId, i32)>) {
+        self.balancer_throttle.set(rate, copies);
     }
 
     /// Controlled shutdown has begun: the broker follows no new leader.

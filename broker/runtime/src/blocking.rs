@@ -24,6 +24,18 @@ pub async fn run_blocking<T: Send + 'static>(
     run_on(thread::Builder::new().name(name.to_owned()), name, work).await
 }
 
+/// As [`run_blocking`] if the work `is_long`. Short work is not worth a thread, and runs on the shard.
+///
+/// # Errors
+/// If the thread has exited.
+pub async fn run_blocking_if<T: Send + 'static>(
+    is_long: bool,
+    name: &str,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<T> {
+    if is_long { run_blocking(name, work).await } else { Ok(work()) }
+}
+
 async fn run_on<T: Send + 'static>(
     builder: thread::Builder,
     name: &str,

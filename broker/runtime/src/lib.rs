@@ -37,7 +37,7 @@ mod turns;
 use thalweg_workspace_hack as _;
 
 pub use abandon::{abandon_if, unless_replaced};
-pub use blocking::{BlockingWorker, run_blocking};
+pub use blocking::{BlockingWorker, run_blocking, run_blocking_if};
 pub use call::{ShardGroup, by_shard, call_on, long_call_on, on_all_shards, scatter};
 pub use detached::detached_call_on;
 pub use disposal::{drop_off_shard, enable_disposal_thread};

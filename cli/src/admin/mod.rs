@@ -8,6 +8,7 @@ pub mod configs;
 pub mod elections;
 pub mod features;
 pub mod groups;
+pub mod inquiry;
 mod leader;
 pub mod log_dir_moves;
 pub mod metadata_log;
@@ -23,10 +24,10 @@ pub mod topics;
 pub mod transactions;
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use kafka_protocol::messages::TopicName;
 use kafka_protocol::protocol::StrBytes;
+pub use thalweg_balance::TopicPartition;
 
 use crate::client::{ClientError, KafkaError};
 
@@ -41,25 +42,6 @@ pub(crate) fn str_bytes(text: &str) -> StrBytes {
 
 pub(crate) fn topic_name(name: &str) -> TopicName {
     TopicName(str_bytes(name))
-}
-
-/// A partition of a topic. Shown as Kafka shows it, `topic-partition`.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct TopicPartition {
-    pub topic: String,
-    pub partition: i32,
-}
-
-impl TopicPartition {
-    pub fn new(topic: &str, partition: i32) -> TopicPartition {
-        TopicPartition { topic: topic.to_owned(), partition }
-    }
-}
-
-impl fmt::Display for TopicPartition {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.topic, self.partition)
-    }
 }
 
 /// The partitions by topic, as requests carry them.

@@ -44,17 +44,7 @@ impl Cancellation {
 
     /// Cancels the moves. Fails if any moves continue that may need the throttle.
     pub fn run(&self, client: &mut Client, out: &mut dyn Write) -> Result<(), Failure> {
-        if !self.cancelled.is_empty() {
-            let mut rejections = reassignments::cancel(client, &self.cancelled)?.into_iter();
-            if let Some((topic_partition, error)) =
-                rejections.find(|(_, one)| one.code != ResponseError::NoReassignmentInProgress)
-            {
-                return Err(Failure::message(format!(
-                    "Failed to cancel the move of {topic_partition}: {}",
-                    error.message
-                )));
-            }
-        }
+        cancel(client, &self.cancelled)?;
         writeln!(out, "Cancelled {}. Completed moves stay in effect.", count(self.cancelled.len(), "move"))?;
         if self.foreign > 0 {
             writeln!(
@@ -67,6 +57,23 @@ impl Cancellation {
             return Ok(());
         }
         Err(Failure::message(format!("{} The throttle is still set.", self.refusals.join(" "))))
+    }
+}
+
+/// Cancels reassignments. One that has ended meanwhile, or has not begun, is no failure.
+pub fn cancel(client: &mut Client, moves: &[TopicPartition]) -> Result<(), Failure> {
+    if moves.is_empty() {
+        return Ok(());
+    }
+    match reassignments::cancel(client, moves)?
+        .into_iter()
+        .find(|(_, one)| one.code != ResponseError::NoReassignmentInProgress)
+    {
+        Some((topic_partition, error)) => Err(Failure::message(format!(
+            "Failed to cancel the move of {topic_partition}: {}",
+            error.message
+        ))),
+        None => Ok(()),
     }
 }
 

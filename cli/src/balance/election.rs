@@ -5,11 +5,12 @@ use std::io::Write;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use thalweg_balance::bounds::ORDERED_COPIES_MAX;
+
 use super::report::{count, list};
 use super::view::{self, POLL_INTERVAL, View};
 use crate::admin::TopicPartition;
 use crate::admin::elections::{self, Election, Outcome};
-use crate::bounds::BALANCE_MOVES_MAX;
 use crate::client::{Client, ClientError};
 use crate::failure::Failure;
 
@@ -33,7 +34,7 @@ pub fn elect_preferred(client: &mut Client, out: &mut dyn Write) -> Result<(), F
             )));
         }
         let before = elected.len();
-        for batch in pending.chunks(BALANCE_MOVES_MAX) {
+        for batch in pending.chunks(ORDERED_COPIES_MAX) {
             elected.extend(view::retry(client, |client| elect(client, batch))?);
         }
         if elected.len() > before {

@@ -11,24 +11,21 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use kafka_protocol::error::ResponseError;
+use thalweg_balance::bounds::ORDERED_COPIES_MAX;
+use thalweg_balance::planner::Move;
 
-use super::disks::Disks;
+use super::cancellation;
 use super::options::Options;
-use super::planner::Move;
 use super::progress::{Progress, Status};
 use super::proposal::Proposal;
 use super::report::list;
-use super::snapshot::log_sizes;
+use super::snapshot::{disks_of, log_sizes};
 use super::task::{Origin, State, Task};
 use super::throttle::Throttle;
-use super::view::{self, POLL_INTERVAL, View};
+use super::view::{self, OUTAGE_MAX, POLL_INTERVAL, View};
 use crate::admin::{TopicPartition, reassignments, records};
-use crate::bounds::BALANCE_MOVES_MAX;
 use crate::client::{Client, ClientError, KafkaError};
 use crate::failure::Failure;
-
-/// How long the cluster may be unreachable.
-const OUTAGE_MAX: Duration = Duration::from_secs(300);
 
 const MEASURE_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -113,7 +110,7 @@ impl Execution {
         let (copying, reordering): (Vec<_>, Vec<_>) = own.partition(|task| task.planned.copies() > 0);
         let free = [
             self.concurrent_moves.saturating_sub(copying.len()),
-            BALANCE_MOVES_MAX.saturating_sub(reordering.len()),
+            ORDERED_COPIES_MAX.saturating_sub(reordering.len()),
         ];
         for (queue, free) in self.queues.iter_mut().zip(free) {
             let next = queue.drain(queue.len().saturating_sub(free)..);
@@ -163,8 +160,7 @@ impl Execution {
     /// Cancels the copies to a broker whose disk is about to refuse records, and ends the run.
     fn abandon(&self, client: &mut Client, view: &View, broker: i32) -> Result<(), Failure> {
         let copies = self.copies_to(view, broker);
-        // The controller rejects only those that have ended meanwhile, or have not begun.
-        reassignments::cancel(client, &copies)?;
+        cancellation::cancel(client, &copies)?;
         Err(Failure::message(format!(
             "A disk of broker {broker} has become more than {} % full, so the moves of {} are cancelled. Run the command again for a \
              plan without that broker.",
@@ -247,7 +243,7 @@ impl Execution {
         for broker in brokers {
             let dirs = records::log_dirs(client, broker)?;
             if !self.copies_to(view, broker).is_empty()
-                && Disks::of(&dirs).is_fuller_than(self.abandon_percent)
+                && disks_of(&dirs).is_fuller_than(self.abandon_percent)
             {
                 full = Some(broker);
             }

@@ -1,24 +1,24 @@
 //! `thalweg rebalance`, `decommission` and `replicate`: plan replica moves, show them, and execute them under a throttle.
 //!
-//! A [`snapshot`] of the cluster becomes a [`proposal`], whose moves come from the [`planner`] and go to an
-//! [`execution`].
+//! A [`snapshot`] of the cluster becomes a [`proposal`], whose moves come from the planner of `thalweg-balance`. A controller that has
+//! a balancer then takes over ([`delegation`]). In any other cluster the moves go to an [`execution`].
 //!
-//! A run keeps no state of its own and handles no signal. The controller stores the moves in progress, and
+//! Such a run keeps no state of its own and handles no signal. The controller stores the moves in progress, and
 //! the [`throttle`] settings mark those that this tool started, so the same command resumes after any
 //! interruption, on any machine.
 
+mod balancer;
 mod cancellation;
-mod disks;
+mod delegation;
 mod election;
 mod execution;
+mod may_stop;
 mod options;
-mod planner;
 mod progress;
 mod proposal;
-mod report;
+pub(crate) mod report;
 mod retirement;
 mod safety;
-mod shrinking;
 mod snapshot;
 mod task;
 mod throttle;
@@ -26,14 +26,18 @@ mod view;
 
 use std::io::Write;
 
+use thalweg_balance::planner::Reason;
+
 use crate::bounds::BALANCE_ROUNDS_MAX;
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::options::Parsed;
 use crate::session;
 use crate::tool::Tool;
+pub use balancer::BALANCER;
 use cancellation::Cancellation;
 use execution::Execution;
+pub use may_stop::MAY_STOP;
 use options::{Action, Options};
 use proposal::Proposal;
 use snapshot::Snapshot;
@@ -42,7 +46,7 @@ use view::View;
 
 pub const REBALANCE: Tool = Tool {
     name: "rebalance",
-    summary: "Evens out replicas, leaders and bytes across the brokers, with the fewest moves.",
+    summary: "Evens out replicas, bytes, leaders and traffic across the brokers, with the fewest moves.",
     on_nothing: None,
     spec: &options::SPEC,
     run: |parsed, out| run(parsed, &Options::of_rebalance(parsed)?, out),
@@ -72,7 +76,7 @@ fn run(parsed: &Parsed, options: &Options, out: &mut dyn Write) -> Result<(), Fa
     match options.action {
         Action::Show => run.show(&snapshot),
         Action::Execute => run.execute(snapshot),
-        Action::Cancel => run.cancel(&snapshot.view),
+        Action::Cancel => run.cancel(&snapshot),
     }
 }
 
@@ -87,7 +91,10 @@ struct Run<'a> {
 impl Run<'_> {
     /// The first proposal of a run.
     fn propose(&self, snapshot: &Snapshot) -> Result<Proposal, Failure> {
-        let proposal = Proposal::new(snapshot, self.options, self.throttle.inherited_moves())?;
+        let of_balancer =
+            snapshot.balancer.iter().flat_map(|status| &status.moves).map(|one| one.name.clone());
+        let own = Vec::from_iter(self.throttle.inherited_moves().iter().cloned().chain(of_balancer));
+        let proposal = Proposal::new(snapshot, self.options, &own)?;
         Ok(proposal.resuming(snapshot, self.throttle.presumed_moves()))
     }
 
@@ -146,6 +153,11 @@ impl Run<'_> {
                 self.out,
                 "An earlier run has not finished. Resume it with --execute, or end it with --cancel."
             )?;
+        } else if snapshot.balancer.as_ref().is_some_and(|status| status.order.is_some()) {
+            writeln!(
+                self.out,
+                "The controller is carrying out an earlier run. Follow or change it with --execute, or end it with --cancel."
+            )?;
         } else if proposal.has_work() {
             writeln!(self.out, "Nothing has changed yet. Add --execute to carry out this plan.")?;
         } else {
@@ -162,8 +174,10 @@ impl Run<'_> {
         }
         let proposal = self.propose(&snapshot)?;
         report::plan(self.out, &proposal, self.options)?;
-        let moved =
-            self.check_settings(&proposal, &snapshot.view).and_then(|()| self.move_replicas(proposal));
+        let delegates = snapshot.balancer.is_some() && !self.throttle.is_set();
+        let moved = self
+            .check_settings(&proposal, &snapshot.view)
+            .and_then(|()| if delegates { self.delegate(proposal) } else { self.move_replicas(proposal) });
         let shortfall = self.release_after(moved)?;
         election::elect_preferred(&mut self.client, self.out)?;
         check_room(shortfall)?;
@@ -190,6 +204,17 @@ impl Run<'_> {
         outcome.and_then(|value| released.map(|()| value))
     }
 
+    /// Returns the [shortfall](Proposal::shortfall) that remains.
+    fn delegate(&mut self, proposal: Proposal) -> Result<Option<String>, Failure> {
+        if !proposal.has_work() {
+            return Ok(proposal.shortfall);
+        }
+        delegation::run(&mut self.client, &proposal, self.options, self.out)?;
+        // A broker may have stopped since, which is no failure of this run.
+        let snapshot = Snapshot::take(&mut self.client)?;
+        Ok(self.propose(&snapshot).ok().and_then(|proposal| proposal.shortfall))
+    }
+
     /// Executes the proposal, and plans again if topics have changed meanwhile. A leaving broker may also
     /// have received new replicas, and a new topic may have too few. Returns the last plan's [shortfall](Proposal::shortfall).
     fn move_replicas(&mut self, mut proposal: Proposal) -> Result<Option<String>, Failure> {
@@ -205,7 +230,8 @@ impl Run<'_> {
                 self.out,
                 "You can interrupt this command at any time. Run it again to finish and remove the throttle."
             )?;
-            let is_partial = proposal.shortfall.is_some();
+            let is_partial =
+                proposal.shortfall.is_some() || proposal.moves.iter().any(|one| one.reason == Reason::Relief);
             let execution = Execution::new(proposal, self.options);
             let is_outdated = execution.run(&mut self.client, &mut self.throttle, self.out)?;
             if !is_outdated && !is_partial && self.options.leaving.is_empty() && self.options.factor.is_none()
@@ -269,9 +295,20 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn cancel(&mut self, view: &View) -> Result<(), Failure> {
-        let cancellation =
-            Cancellation::new(view, self.throttle.inherited_moves(), self.throttle.presumed_moves());
+    fn cancel(&mut self, snapshot: &Snapshot) -> Result<(), Failure> {
+        if let Some(status) =
+            snapshot.balancer.as_ref().filter(|status| status.order.is_some() || !self.throttle.is_set())
+        {
+            delegation::cancel(&mut self.client, status, self.out)?;
+            if !self.throttle.is_set() {
+                return Ok(());
+            }
+        }
+        let cancellation = Cancellation::new(
+            &snapshot.view,
+            self.throttle.inherited_moves(),
+            self.throttle.presumed_moves(),
+        );
         cancellation.run(&mut self.client, self.out)?;
         self.throttle.release(&mut self.client, self.out)
     }

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
-use crate::bounds::{BALANCE_MOVES_MAX, BALANCE_THROTTLE_MIN};
+use thalweg_balance::bounds::{ORDERED_COPIES_MAX, THROTTLE_MIN};
+
 use crate::failure::Failure;
 use crate::options::{HELP, Opt, Parsed, Spec, VERSION, flag, integer, text};
 
@@ -111,7 +112,7 @@ impl Options {
             factor: None,
             shrinks: parsed.has_if_known("shrink"),
             throttle: rate(parsed.value("throttle")?.unwrap_or_default())?,
-            concurrent_moves: within(parsed, "max-concurrent-moves", 1..=BALANCE_MOVES_MAX as u32)? as usize,
+            concurrent_moves: within(parsed, "max-concurrent-moves", 1..=ORDERED_COPIES_MAX as u32)? as usize,
             tolerance_percent: within(parsed, "tolerance", 0..=1000)?,
             disk_limit_percent: within(parsed, "disk-limit", 1..=100)?,
             rack_aware: !parsed.has("disable-rack-aware"),
@@ -128,7 +129,7 @@ fn within(parsed: &Parsed, name: &'static str, range: RangeInclusive<u32>) -> Re
 
 fn rate(text: &str) -> Result<u64, Failure> {
     match bytes_per_second(text) {
-        Some(rate) if rate >= BALANCE_THROTTLE_MIN => Ok(rate),
+        Some(rate) if rate >= THROTTLE_MIN => Ok(rate),
         Some(_) => {
             Err(Failure::usage(format!("--throttle {text} is below 1KiB/s. Add a unit, such as 50MB/s.")))
         }
@@ -196,7 +197,7 @@ pub mod tests {
         #[test]
         fn any_throttle_text_is_rejected_or_gives_a_rate_that_a_broker_accepts(text in "[0-9.]{0,22}\\PC{0,2}(MB|GiB)?(/s)?") {
             if let Ok(rate) = rate(&text) {
-                prop_assert!((BALANCE_THROTTLE_MIN..=i64::MAX as u64).contains(&rate));
+                prop_assert!((THROTTLE_MIN..=i64::MAX as u64).contains(&rate));
             }
         }
     }

@@ -5,8 +5,8 @@ use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use thalweg_balance::planner::Move;
 
-use super::planner::Move;
 use super::report::{duration, list};
 use crate::doctor::size;
 
@@ -36,6 +36,18 @@ pub struct Status {
 }
 
 impl Status {
+    /// The status of a run of which only so much is left. The totals grow if the cluster has changed.
+    pub fn with_remaining(self, moves: u64, bytes: u64) -> Status {
+        let (all_moves, all_bytes) =
+            (self.moves.max(self.finished_moves + moves), self.bytes.max(self.copied_bytes + bytes));
+        Status {
+            moves: all_moves,
+            finished_moves: all_moves - moves,
+            bytes: all_bytes,
+            copied_bytes: all_bytes - bytes,
+        }
+    }
+
     pub fn add(&mut self, planned: &Move, copied_bytes: u64, is_finished: bool) {
         self.moves += 1;
         self.finished_moves += u64::from(is_finished);
@@ -47,7 +59,7 @@ impl Status {
         self.bytes.saturating_sub(self.copied_bytes)
     }
 
-    fn is_complete(&self) -> bool {
+    pub fn is_complete(&self) -> bool {
         self.finished_moves == self.moves
     }
 

@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::disks::Disks;
+use thalweg_balance::Disks;
+use thalweg_balance::bounds::RELIEF_MARGIN_PERCENT;
+use thalweg_balance::planner::{self, Broker, Cluster, Excess, Goals, Move, Partition, Reason, Room};
+
 use super::options::Options;
-use super::planner::{self, Broker, Cluster, Move, Partition, Room};
 use super::report::list;
-use super::shrinking;
 use super::snapshot::Snapshot;
 use super::view::View;
 use crate::admin::TopicPartition;
@@ -32,18 +33,21 @@ impl Proposal {
     /// `own` are the reassignments in progress that an earlier run has started.
     pub fn new(snapshot: &Snapshot, options: &Options, own: &[TopicPartition]) -> Result<Proposal, Failure> {
         let (view, leaving) = (&snapshot.view, &options.leaving);
-        let cluster =
-            Cluster { brokers: brokers(snapshot, options), partitions: partitions(snapshot, leaving, own) };
+        let cluster = Cluster {
+            brokers: brokers(snapshot, options, options.disk_limit_percent),
+            partitions: partitions(snapshot, leaving, own),
+        };
         check_healthy(snapshot, &cluster, leaving)?;
         check_replication_factors(&cluster, options.shrinks)?;
         if options.rack_aware {
             check_racks(&cluster)?;
         }
+        let goals = Goals::all(options.tolerance_percent);
         let moves = match options.factor {
             Some(factor) if factor > view.brokers.len() => return Err(too_few_brokers(view, factor)),
-            Some(factor) => planner::raise(&cluster, factor, options.tolerance_percent),
-            None if options.shrinks => shrinking::plan(&cluster, options.tolerance_percent),
-            None => planner::plan(&cluster, options.tolerance_percent),
+            Some(factor) => planner::raise(&cluster, factor, goals),
+            None if options.shrinks => planner::shrink(&cluster, goals),
+            None => relief(snapshot, options, &cluster).unwrap_or_else(|| planner::plan(&cluster, goals)),
         };
         check_redirections(view, &moves)?;
         let (mut resumed, mut awaited): (Vec<_>, Vec<_>) =
@@ -71,7 +75,7 @@ impl Proposal {
 
     /// The moves after which a partition spans fewer racks, although enough remain. Their brokers lack room.
     pub fn narrowing_moves(&self) -> impl Iterator<Item = &Move> {
-        let racks = Racks::of(&self.cluster);
+        let racks = self.cluster.racks();
         self.moves
             .iter()
             .filter(move |one| racks.is_narrow(&one.to) && racks.span(&one.to) < racks.span(&one.from))
@@ -86,55 +90,60 @@ fn includes(replicas: &[i32], brokers: &BTreeSet<i32>) -> bool {
     replicas.iter().any(|id| brokers.contains(id))
 }
 
-fn brokers(snapshot: &Snapshot, options: &Options) -> Vec<Broker> {
+/// For a rebalance: the moves off disks that are beyond the limit, if there are any. They come before all others.
+fn relief(snapshot: &Snapshot, options: &Options, cluster: &Cluster) -> Option<Vec<Move>> {
+    let (limit, relieved) =
+        (options.disk_limit_percent, options.disk_limit_percent.saturating_sub(RELIEF_MARGIN_PERCENT));
+    let beyond = snapshot
+        .disks
+        .iter()
+        .filter(|(_, disks)| options.leaving.is_empty() && disks.excess_bytes(limit) > 0);
+    let excess = |(id, disks): (&i32, &Disks)| Excess {
+        broker: *id,
+        bytes: disks.excess_bytes(relieved),
+        candidates: (0..cluster.partitions.len()).collect(),
+        is_critical: true,
+    };
+    let excesses = Some(Vec::from_iter(beyond.map(excess))).filter(|excesses| !excesses.is_empty())?;
+    let cluster =
+        Cluster { brokers: brokers(snapshot, options, relieved), partitions: cluster.partitions.clone() };
+    Some(planner::relieve(&cluster, &excesses)).filter(|moves| !moves.is_empty())
+}
+
+fn brokers(snapshot: &Snapshot, options: &Options, limit_percent: u32) -> Vec<Broker> {
     let (view, arriving) = (&snapshot.view, Vec::from_iter(in_progress(snapshot)));
     let ids: BTreeSet<i32> = view.brokers.keys().chain(&options.leaving).copied().collect();
     let broker = |id| {
-        let room =
-            snapshot.disks.get(&id).map_or(Room::UNLIMITED, |disks| disks.room(options.disk_limit_percent));
+        let room = snapshot.disks.get(&id).map_or(Room::UNLIMITED, |disks| disks.room(limit_percent));
         let arriving = arriving.iter().filter(|one| one.added().any(|added| added == id));
+        let missing = |one: &Move| {
+            one.bytes
+                .saturating_sub(snapshot.copied.get(&(one.topic_partition.clone(), id)).copied().unwrap_or(0))
+        };
         Broker {
             id,
             rack: view.brokers.get(&id).cloned().flatten().filter(|_| options.rack_aware),
             leaving: options.leaving.contains(&id),
-            room: room.after(arriving.map(|one| one.bytes).sum()),
+            room: room.after(arriving.map(missing).sum()),
         }
     };
     ids.into_iter().map(broker).collect()
 }
 
-/// The racks of the brokers that have one, and how many of them remain.
-struct Racks<'a>(BTreeMap<i32, &'a str>, usize);
-
-impl Racks<'_> {
-    fn of(cluster: &Cluster) -> Racks<'_> {
-        let known = cluster.brokers.iter().filter_map(|broker| Some((broker, broker.rack.as_deref()?)));
-        let remaining: BTreeSet<_> =
-            known.clone().filter(|(broker, _)| !broker.leaving).map(|(_, rack)| rack).collect();
-        Racks(known.map(|(broker, rack)| (broker.id, rack)).collect(), remaining.len())
-    }
-
-    /// A broker without a rack counts as a rack of its own.
-    fn span(&self, replicas: &[i32]) -> usize {
-        replicas.iter().map(|id| self.0.get(id).ok_or(id)).collect::<BTreeSet<_>>().len()
-    }
-
-    fn is_narrow(&self, replicas: &[i32]) -> bool {
-        self.span(replicas) < self.1.min(replicas.len())
-    }
-}
-
 /// Names the partitions that stay on a leaving broker, lack replicas, or lack a rack, although they could be moved.
 fn shortfall(cluster: &Cluster, moves: &[Move], options: &Options) -> Option<String> {
     let targets: BTreeMap<_, _> = moves.iter().map(|one| (&one.topic_partition, &one.to)).collect();
-    let racks = Racks::of(cluster);
+    let racks = cluster.racks();
     let falls_short = |replicas: &[i32]| match options.factor {
         Some(factor) => replicas.len() < factor,
         None if !options.leaving.is_empty() => includes(replicas, &options.leaving),
         None => racks.is_narrow(replicas),
     };
+    let is_relief = moves.iter().any(|one| one.reason == Reason::Relief);
     let left = cluster.partitions.iter().filter(|one| {
-        !one.pinned && falls_short(targets.get(&one.topic_partition).copied().unwrap_or(&one.replicas))
+        !is_relief
+            && !one.pinned
+            && falls_short(targets.get(&one.topic_partition).copied().unwrap_or(&one.replicas))
     });
     let left: Vec<_> = left.map(|one| &one.topic_partition).collect();
     let place =
@@ -162,6 +171,7 @@ fn partitions(snapshot: &Snapshot, leaving: &BTreeSet<i32>, own: &[TopicPartitio
             topic_partition: topic_partition.clone(),
             replicas,
             bytes: snapshot.sizes.get(topic_partition).copied().unwrap_or(0),
+            traffic: snapshot.traffic.get(topic_partition).copied().unwrap_or(0),
             pinned,
         }
     });
@@ -179,6 +189,7 @@ fn in_progress(snapshot: &Snapshot) -> impl Iterator<Item = Move> {
             from: running.original(),
             to: running.target(),
             bytes: snapshot.sizes.get(topic_partition).copied().unwrap_or(0),
+            reason: Reason::Unknown,
         },
     )
 }
@@ -365,8 +376,7 @@ mod tests {
     /// Partitions of 6 GB, and the free gigabytes of the brokers' disks of 100 GB.
     fn with_disks(view: View, free_gb: &[(i32, u64)]) -> Snapshot {
         let sizes = view.partitions.keys().map(|name| (name.clone(), 6_000_000_000)).collect();
-        let disks =
-            free_gb.iter().map(|(id, free)| (*id, Disks::of(&[super::super::disks::tests::dir(*free)])));
+        let disks = free_gb.iter().map(|(id, free)| (*id, super::super::snapshot::tests::disks(*free)));
         Snapshot { sizes, disks: disks.collect(), ..snapshot(view) }
     }
 
@@ -394,6 +404,16 @@ mod tests {
             !Proposal::new(&with_disks(view, &[(2, free)]), &options("3"), &[]).unwrap().moves.is_empty()
         };
         assert!(has_moves(23) && !has_moves(20));
+    }
+
+    #[test]
+    fn a_rebalance_first_relieves_a_disk_that_is_beyond_the_limit() {
+        let snapshot = with_disks(view(&[1, 2], &[&[1], &[1], &[2], &[2]]), &[(1, 9), (2, 50)]);
+        let moves = Proposal::new(&snapshot, &options(""), &[]).unwrap().moves;
+        assert_eq!(
+            Vec::from_iter(moves.iter().map(|one| (&one.to[..], one.reason))),
+            [(&[2][..], Reason::Relief)]
+        );
     }
 
     #[test]

@@ -6,10 +6,10 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use jiff::fmt::friendly::{Spacing, SpanPrinter};
+use thalweg_balance::planner::{Broker, Move, Reason, Room};
+use thalweg_balance::{Disk, Disks};
 
-use super::disks::Disks;
 use super::options::Options;
-use super::planner::{Broker, Move, Room};
 use super::proposal::Proposal;
 use crate::doctor::size;
 
@@ -52,7 +52,11 @@ pub fn plan(out: &mut dyn Write, proposal: &Proposal, options: &Options) -> io::
         writeln!(out, "{shortfall}")?;
     }
     if !proposal.resumed.is_empty() {
-        writeln!(out, "An earlier run has started {} of these moves.", proposal.resumed.len())?;
+        writeln!(
+            out,
+            "An earlier run or the balancer has started {} of these moves.",
+            proposal.resumed.len()
+        )?;
     }
     if proposal.foreign > 0 {
         writeln!(
@@ -98,7 +102,7 @@ fn brokers(out: &mut dyn Write, proposal: &Proposal) -> io::Result<()> {
             change(old.replicas, new.replicas),
             change(old.leaders, new.leaders),
             change(size(old.bytes), size(new.bytes)),
-            proposal.disks.get(&broker.id).and_then(Disks::describe).unwrap_or_else(|| "-".to_owned()),
+            proposal.disks.get(&broker.id).and_then(free_space).unwrap_or_else(|| "-".to_owned()),
         ]
     };
     table(
@@ -109,8 +113,19 @@ fn brokers(out: &mut dyn Write, proposal: &Proposal) -> io::Result<()> {
     writeln!(out)
 }
 
+/// A broker's free space, for a table. None if it is unknown.
+pub fn free_space(disks: &Disks) -> Option<String> {
+    match disks.usable().filter_map(Disk::used_percent).max() {
+        _ if disks.is_cordoned() => Some("cordoned".to_owned()),
+        fullest => Some(format!("{} ({} % full)", size(disks.free_bytes()), fullest?)),
+    }
+}
+
+pub fn ids(ids: &[i32]) -> String {
+    ids.iter().map(i32::to_string).collect::<Vec<_>>().join(",")
+}
+
 fn list_moves(out: &mut dyn Write, moves: &[&Move], shown: usize) -> io::Result<()> {
-    let ids = |ids: &[i32]| ids.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
     let row = |one: &&Move| {
         let copied = if one.copies() == 0 { "-".to_owned() } else { size(one.bytes_to_copy()) };
         [one.topic_partition.to_string(), change(ids(&one.from), ids(&one.to)), copied]
@@ -136,6 +151,12 @@ fn summary(out: &mut dyn Write, moves: &[&Move], throttle: u64) -> io::Result<()
         out,
         "The plan copies {copies} ({bytes}), and changes only the preferred leader of {reordered}."
     )?;
+    for reason in [Reason::Relief, Reason::Racks, Reason::Traffic] {
+        let number = moves.iter().filter(|one| one.reason == reason).count();
+        if number > 0 {
+            writeln!(out, "It moves {} to {}.", count(number, "partition"), reason.describe())?;
+        }
+    }
     let lowered = moves.iter().filter(|one| one.to.len() < one.from.len()).count();
     if lowered > 0 {
         writeln!(
@@ -159,11 +180,11 @@ fn summary(out: &mut dyn Write, moves: &[&Move], throttle: u64) -> io::Result<()
     Ok(())
 }
 
-fn change<T: Display + PartialEq>(old: T, new: T) -> String {
+pub fn change<T: Display + PartialEq>(old: T, new: T) -> String {
     if old == new { old.to_string() } else { format!("{old} -> {new}") }
 }
 
-fn table<const N: usize>(
+pub fn table<const N: usize>(
     out: &mut dyn Write,
     header: [&str; N],
     rows: impl Iterator<Item = [String; N]>,
@@ -211,7 +232,7 @@ mod tests {
         let view = view(&[1, 2, 3], &[&[1, 3], &[2, 1]]);
         let sizes =
             view.partitions.keys().map(|topic_partition| (topic_partition.clone(), 10 << 30)).collect();
-        let disks = [(2, Disks::of(&[super::super::disks::tests::dir(50)]))].into();
+        let disks = [(2, super::super::snapshot::tests::disks(50))].into();
         let (snapshot, options) = (Snapshot { view, sizes, disks, ..Snapshot::default() }, options("3"));
         let mut out = Vec::new();
         plan(&mut out, &Proposal::new(&snapshot, &options, &[]).unwrap(), &options).unwrap();

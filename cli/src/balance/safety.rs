@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::planner::Move;
+use thalweg_balance::planner::Move;
+
 use super::report::list;
 use super::view::{self, View};
 use crate::admin::configs::{self, Entry, Resource, Source};
@@ -78,6 +79,19 @@ impl Settings {
             }
         }
         Ok(settings)
+    }
+
+    /// A topic's `min.insync.replicas`.
+    pub fn min_isr(&self, topic: &str) -> Option<usize> {
+        self.topics
+            .get(topic)?
+            .iter()
+            .find(|entry| entry.name == MIN_ISR)?
+            .value
+            .as_ref()?
+            .trim()
+            .parse()
+            .ok()
     }
 
     /// Each risk with its fix, in the order in which to apply them. `connection` has the options that reach the cluster.
@@ -347,7 +361,13 @@ mod tests {
     #[test]
     fn a_replication_factor_is_not_lowered_below_the_minimum_isr() {
         let topic_partition = crate::admin::TopicPartition::new("t", 0);
-        let moves = [Move { topic_partition, from: vec![1, 2, 3], to: vec![1], bytes: 0 }];
+        let moves = [Move {
+            topic_partition,
+            from: vec![1, 2, 3],
+            to: vec![1],
+            bytes: 0,
+            reason: thalweg_balance::planner::Reason::Even,
+        }];
         let check = |min_isr| {
             let topics = [("t".into(), vec![entry(MIN_ISR, min_isr, Source::TOPIC)])].into();
             Settings { topics, ..Settings::default() }.check_lowering(&moves, "-b")

@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::MetadataRequest;
+use thalweg_balance::message::{Command, Status};
+use thalweg_balance::{Disk, Disks};
 
-use super::disks::Disks;
 use super::view::{self, View};
-use crate::admin::TopicPartition;
 use crate::admin::records::{self, LogDir};
+use crate::admin::{TopicPartition, inquiry};
 use crate::client::{Client, ClientError, Target};
 
 #[derive(Debug, Default)]
@@ -16,12 +17,18 @@ pub struct Snapshot {
     pub view: View,
     /// The size of each partition's largest replica.
     pub sizes: BTreeMap<TopicPartition, u64>,
+    /// The size of each replica that is being added, by partition and broker. The free space already lacks that part.
+    pub copied: BTreeMap<(TopicPartition, i32), u64>,
     /// By running broker.
     pub disks: BTreeMap<i32, Disks>,
     /// The offline log directories, as broker id and path.
     pub offline_dirs: Vec<(i32, String)>,
     /// Whether the cluster has a record of its members in etcd or ZooKeeper.
     pub keeps_members: bool,
+    /// The status of the controller's balancer, if that can carry out a plan.
+    pub balancer: Option<Status>,
+    /// What clients write and read, in bytes per second. Only such a controller knows it.
+    pub traffic: BTreeMap<TopicPartition, u64>,
 }
 
 impl Snapshot {
@@ -33,8 +40,29 @@ impl Snapshot {
             }
             snapshot.check_visible(client)?;
             snapshot.keeps_members = super::retirement::keeps_members(client)?;
+            if snapshot.keeps_members {
+                snapshot.add_balancer(client)?;
+            }
             Ok(snapshot)
         })
+    }
+
+    /// The plan takes the disks as the controller measures them, so that both agree.
+    fn add_balancer(&mut self, client: &mut Client) -> Result<(), ClientError> {
+        let Some(status) =
+            inquiry::command::<Status>(client, Command::Status)?.filter(|status| status.takes_orders)
+        else {
+            return Ok(());
+        };
+        for broker in &status.brokers {
+            let known = self.disks.get_mut(&broker.id).into_iter().flat_map(|disks| &mut disks.0);
+            for (known, measured) in known.zip(broker.disks.iter().flat_map(|disks| &disks.0)) {
+                known.space = known.space.zip(measured.space).map(|((free, _), (_, total))| (free, total));
+            }
+        }
+        self.traffic = inquiry::command::<Vec<_>>(client, Command::Traffic)?.into_iter().flatten().collect();
+        self.balancer = Some(status);
+        Ok(())
     }
 
     fn add_logs(&mut self, broker: i32, dirs: &[LogDir]) -> Result<(), ClientError> {
@@ -44,13 +72,16 @@ impl Snapshot {
                 "Broker {broker} reports no log directories. This command needs the Describe permission on the cluster."
             )));
         }
-        self.disks.insert(broker, Disks::of(dirs));
+        self.disks.insert(broker, disks_of(dirs));
         let offline = dirs.iter().filter(|dir| dir.error.is_some());
         self.offline_dirs.extend(offline.map(|dir| (broker, dir.path.clone())));
         for (topic_partition, bytes) in log_sizes(dirs) {
             // A broker that was down when its replica was removed still has the log.
             let is_stray =
                 self.view.partitions.get(topic_partition).is_some_and(|one| !one.replicas.contains(&broker));
+            if self.view.reassignments.get(topic_partition).is_some_and(|one| one.adding.contains(&broker)) {
+                self.copied.insert((topic_partition.clone(), broker), bytes);
+            }
             if !is_stray {
                 let size = self.sizes.entry(topic_partition.clone()).or_default();
                 *size = bytes.max(*size);
@@ -81,6 +112,17 @@ impl Snapshot {
             None => Ok(()),
         }
     }
+}
+
+pub fn disks_of(dirs: &[LogDir]) -> Disks {
+    let disk = |dir: &LogDir| Disk {
+        path: dir.path.clone(),
+        space: dir.space,
+        is_offline: dir.error.is_some(),
+        is_cordoned: dir.is_cordoned,
+        is_full: false,
+    };
+    Disks(dirs.iter().map(disk).collect())
 }
 
 /// The size of each log, except future replicas that are being moved to another directory.
@@ -124,9 +166,19 @@ fn merge(view: &mut View, other: View) -> Vec<TopicPartition> {
 }
 
 #[cfg(test)]
-mod tests {
+pub mod tests {
     use super::super::view::tests::view;
     use super::*;
+
+    /// A directory on a disk of 100 GB.
+    fn dir(free_gb: u64) -> LogDir {
+        let space = Some((free_gb * 1_000_000_000, 100_000_000_000));
+        LogDir { path: "/data".to_owned(), error: None, replicas: Vec::new(), space, is_cordoned: false }
+    }
+
+    pub fn disks(free_gb: u64) -> Disks {
+        disks_of(&[dir(free_gb)])
+    }
 
     #[test]
     fn merging_views_adds_missing_partitions_and_reports_conflicting_assignments() {
@@ -144,7 +196,7 @@ mod tests {
                 lag: 0,
                 future: false,
             };
-            [LogDir { replicas: vec![log], ..super::super::disks::tests::dir(50) }]
+            [LogDir { replicas: vec![log], ..dir(50) }]
         };
         let mut snapshot = Snapshot { view: view(&[1, 2, 3], &[&[1, 2]]), ..Snapshot::default() };
         for (broker, size) in [(1, 70), (2, 50), (3, 900)] {

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use super::planner::Move;
+use thalweg_balance::planner::Move;
+
 use super::view::View;
 
 /// How long a broker's metadata may lag behind the controller.
@@ -147,8 +148,13 @@ mod tests {
 
     /// The states of a move from 1,2 to 1,3, with ten seconds between the views.
     fn states<const N: usize>(origin: Origin, views: [View; N]) -> [State; N] {
-        let planned =
-            Move { topic_partition: TopicPartition::new("t", 0), from: vec![1, 2], to: vec![1, 3], bytes: 0 };
+        let planned = Move {
+            topic_partition: TopicPartition::new("t", 0),
+            from: vec![1, 2],
+            to: vec![1, 3],
+            bytes: 0,
+            reason: thalweg_balance::planner::Reason::Even,
+        };
         let (mut task, mut now) = (Task::new(planned, origin), Instant::now());
         views.map(|view| {
             now += Duration::from_secs(10);
@@ -184,7 +190,13 @@ mod tests {
     #[test]
     fn replicas_are_removed_only_while_those_that_stay_are_in_sync() {
         let name = TopicPartition::new("t", 0);
-        let planned = Move { topic_partition: name.clone(), from: vec![2, 1], to: vec![1], bytes: 0 };
+        let planned = Move {
+            topic_partition: name.clone(),
+            from: vec![2, 1],
+            to: vec![1],
+            bytes: 0,
+            reason: thalweg_balance::planner::Reason::Even,
+        };
         let (mut task, mut view) = (Task::new(planned, Origin::Planned), view(ALL, &[&[2, 1]]));
         for (isr, state) in [(vec![2], State::Waiting), (vec![2, 1], State::Ready)] {
             view.partitions.get_mut(&name).unwrap().isr = isr;
@@ -195,8 +207,13 @@ mod tests {
 
     #[test]
     fn a_partition_that_gets_even_more_replicas_is_planned_again() {
-        let planned =
-            Move { topic_partition: TopicPartition::new("t", 0), from: vec![1], to: vec![1, 2], bytes: 0 };
+        let planned = Move {
+            topic_partition: TopicPartition::new("t", 0),
+            from: vec![1],
+            to: vec![1, 2],
+            bytes: 0,
+            reason: thalweg_balance::planner::Reason::Even,
+        };
         let mut task = Task::new(planned, Origin::Foreign);
         task.observe(&moving(view(ALL, &[&[1, 2, 3]]), 0, 3), Instant::now());
         assert_eq!(task.state, State::Dropped);
@@ -210,8 +227,13 @@ mod tests {
 
     #[test]
     fn a_redirected_move_waits_if_the_replica_that_it_drops_has_become_needed() {
-        let planned =
-            Move { topic_partition: TopicPartition::new("t", 0), from: vec![4, 2], to: vec![3, 2], bytes: 0 };
+        let planned = Move {
+            topic_partition: TopicPartition::new("t", 0),
+            from: vec![4, 2],
+            to: vec![3, 2],
+            bytes: 0,
+            reason: thalweg_balance::planner::Reason::Even,
+        };
         let mut task = Task::new(planned, Origin::Planned);
         let degraded = moving(view(&[2, 3, 4], &[&[4, 2, 1]]), 1, 4);
         task.observe(&degraded, Instant::now());

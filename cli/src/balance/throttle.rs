@@ -13,7 +13,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 
-use super::planner::Move;
+use thalweg_balance::planner::Move;
+
 use super::report::list;
 use super::snapshot::Snapshot;
 use super::view::{self, View};
@@ -324,8 +325,13 @@ mod tests {
 
     #[test]
     fn an_operators_throttled_replicas_are_preserved() {
-        let planned =
-            Move { topic_partition: TopicPartition::new("t", 0), from: vec![1, 2], to: vec![3, 2], bytes: 0 };
+        let planned = Move {
+            topic_partition: TopicPartition::new("t", 0),
+            from: vec![1, 2],
+            to: vec![3, 2],
+            bytes: 0,
+            reason: thalweg_balance::planner::Reason::Even,
+        };
         let changes = Lists::parse("0:1, 10:2,07:1", "").throttling(&[&planned]);
         assert_eq!(changes, [set(LEADER_REPLICAS, "0:1,10:2,00:1,00:2"), set(FOLLOWER_REPLICAS, "00:3")]);
         let changes = Lists::parse("0:1,10:2,00:1,00:2", "00:3").throttling(&[]);

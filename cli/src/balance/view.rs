@@ -14,6 +14,9 @@ use crate::client::{Client, ClientError};
 
 pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
+/// How long the cluster may be unreachable during a run.
+pub const OUTAGE_MAX: Duration = Duration::from_secs(300);
+
 #[derive(Debug, Default)]
 pub struct View {
     /// The running brokers, with their racks.

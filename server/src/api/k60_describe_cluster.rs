@@ -2,6 +2,7 @@
 //!
 //! From version 1 on a client may ask for the controllers instead (KIP-919); there is no controller listener
 //! here, so that is MISMATCHED_ENDPOINT_TYPE. From version 2 on it may ask for fenced brokers too (KIP-1073).
+//! A tagged field makes it one of Thalweg's own requests (`super::inquiry`).
 
 use std::rc::Rc;
 
@@ -10,9 +11,10 @@ use kafka_protocol::messages::describe_cluster_response::{DescribeClusterBroker,
 use kafka_protocol::messages::{BrokerId, DescribeClusterRequest};
 use kafka_protocol::protocol::StrBytes;
 use thalweg_metadata::{Broker, Endpoint, MetadataImage};
+use thalweg_net::INQUIRY_TAG;
 
 use super::k03_metadata::{NO_OPERATIONS, cluster_operations, controller_id};
-use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
+use super::{AdminServices, Api, Handler, Reply, Request, RequestError, inquiry};
 use crate::authorizer::Access;
 
 pub(crate) static API: Api = Api {
@@ -29,6 +31,20 @@ const CONTROLLERS: i8 = 2;
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let requested: DescribeClusterRequest = request.decode()?;
+    if let Some(json) = requested.unknown_tagged_fields.get(&INQUIRY_TAG) {
+        let empty = DescribeClusterResponse::default().with_error_message(None);
+        return request.reply(&match Box::pin(inquiry::respond(
+            &services,
+            &request.access(&services.authorizer),
+            json,
+        ))
+        .await
+        {
+            Ok(Some(response)) => empty.with_unknown_tagged_field(INQUIRY_TAG, response.into()),
+            Ok(None) => empty,
+            Err((error, message)) => refused(error, message),
+        });
+    }
     let image = services.metadata.image();
     let response = match requested.endpoint_type {
         BROKERS => {

@@ -11,6 +11,7 @@ mod config_resource;
 mod config_warning;
 pub(crate) mod control;
 mod control_limits;
+mod inquiry;
 pub(crate) mod k00_produce;
 pub(crate) mod k01_fetch;
 pub(crate) mod k02_list_offsets;

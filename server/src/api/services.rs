@@ -11,6 +11,7 @@ use thalweg_config::BrokerConfig;
 use thalweg_coordinator::{GroupCoordinator, ShareCoordinator, TransactionCoordinator};
 use thalweg_engine_core::reactor::Io;
 use thalweg_metadata::{Alteration, AlterationError, Caller, ChangeError, ControlPlane, Metadata, Pending};
+use thalweg_metrics::Inquiries;
 use thalweg_replication::ReplicaManager;
 use thalweg_runtime::{InTurns, Shard, SlowWaits};
 use thalweg_share::SharePartitions;
@@ -96,6 +97,7 @@ pub(crate) struct AdminServices {
     pub(crate) metadata: Arc<Metadata>,
     pub(crate) authorizer: Authorizer,
     pub(crate) control_plane: Rc<dyn ControlPlane>,
+    pub(crate) inquiries: Rc<Inquiries>,
     /// Weak and set last, because the listeners own the connections, which own this struct.
     pub(crate) config_writer: OnceCell<Weak<dyn ConfigWriter>>,
 }

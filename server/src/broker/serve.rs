@@ -84,6 +84,7 @@ pub(super) fn check(
             driver: Some(driver.clone()),
         };
         let listener = thalweg_metrics::listen(context.config.metrics.listener.as_ref(), source);
+        ShardMetrics::measure_reserves(&metrics, &context.config.log_dirs);
         readiness.metrics = listener.as_ref().map(MetricsListener::address);
         match hosting {
             // The server program answers health checks until it exits.

@@ -18,7 +18,7 @@ use thalweg_engine_core::reactor::sync::Latch;
 use thalweg_lifecycle::Lifecycle;
 use thalweg_lifecycle::backup::CutService;
 use thalweg_metadata::{ControlPlane, Metadata};
-use thalweg_metrics::{KafkaSampler, Sampler, ShardMetrics, Surveyor};
+use thalweg_metrics::{Inquiries, InquiryDependencies, KafkaSampler, Sampler, ShardMetrics, Surveyor};
 use thalweg_net::Connector;
 use thalweg_replication::{Membership, ReplicaManager};
 use thalweg_runtime::Shard;
@@ -138,6 +138,7 @@ impl ShardServices {
                 connector: Arc::clone(&connector),
                 control_plane: Rc::clone(&control_plane),
                 groups: Rc::clone(&groups),
+                inquiries: Rc::clone(&admin.inquiries),
                 latest: Default::default(),
             },
         });
@@ -233,6 +234,15 @@ impl Backend {
         let (config, metadata) = (|| Arc::clone(&shared.config), || Arc::clone(&shared.metadata));
         let response_memory = Rc::default();
         let statistics = Statistics::if_enabled(&shard.io, &shared.config, &shared.metadata);
+        let inquiries = InquiryDependencies {
+            config: config(),
+            metadata: metadata(),
+            connector: Arc::clone(&shared.connector),
+            metrics: Arc::clone(&shared.metrics),
+            control_plane: Rc::clone(&self.control_plane),
+            replicas: Rc::clone(&self.replicas),
+            groups: Rc::clone(&self.groups),
+        };
         Handlers {
             data: shard.register(DataServices {
                 commit_waits: thalweg_runtime::SlowWaits::default(),
@@ -281,6 +291,7 @@ impl Backend {
                 metadata: metadata(),
                 authorizer: authorizer(shared),
                 control_plane: Rc::clone(&self.control_plane),
+                inquiries: Inquiries::new(shard, inquiries),
                 config_writer: OnceCell::new(),
             }),
             authentication: Rc::new(AuthenticationServices {
@@ -319,6 +330,7 @@ fn connections(shard: &Rc<Shard>, shared: &Shared, handlers: Handlers) -> Rc<Con
         config: Arc::clone(config),
         metadata: Arc::clone(metadata),
         counters: counters(),
+        client_meter: Rc::clone(&handlers.admin.inquiries.clients),
         statistics: handlers.data.statistics.clone(),
         fetch_sessions: Rc::clone(&handlers.data.fetch_sessions),
         share_partitions: Rc::clone(&handlers.share.partitions),

@@ -44,6 +44,7 @@ pub(crate) use eviction::{close_excess, close_removed};
 use relocation::{ConnectionState, PendingInput};
 use serve::Outcome;
 use thalweg_metadata::Metadata;
+use thalweg_metrics::ClientMeter;
 use thalweg_metrics::ConnectionCounts;
 use thalweg_net::LogLimiter;
 use thalweg_runtime::{BlockingWorker, Shard};
@@ -70,6 +71,7 @@ pub(crate) struct Connections {
     metadata: Arc<Metadata>,
     dispatcher: Rc<Dispatcher>,
     counters: Arc<Counters>,
+    client_meter: Rc<ClientMeter>,
     statistics: Option<Rc<Statistics>>,
     fetch_sessions: Rc<FetchSessions>,
     share_partitions: Rc<SharePartitions>,
@@ -131,6 +133,7 @@ pub(crate) struct Dependencies {
     pub metadata: Arc<Metadata>,
     pub dispatcher: Dispatcher,
     pub counters: Arc<Counters>,
+    pub client_meter: Rc<ClientMeter>,
     pub statistics: Option<Rc<Statistics>>,
     pub fetch_sessions: Rc<FetchSessions>,
     pub share_partitions: Rc<SharePartitions>,
@@ -174,6 +177,7 @@ impl Connections {
             metadata,
             dispatcher,
             counters,
+            client_meter,
             statistics,
             fetch_sessions,
             share_partitions,
@@ -188,6 +192,7 @@ impl Connections {
             metadata,
             dispatcher: Rc::new(dispatcher),
             counters,
+            client_meter,
             statistics,
             fetch_sessions,
             share_partitions,

@@ -439,7 +439,18 @@ impl Connection {
         dispatch::note_client_id(&mut self.client_id, &frame);
         let handler = dispatch::start(&self.connections.dispatcher, &self.client, api, frame)?;
         self.pipeline.start(api, bytes, handler);
+        self.meter(bytes, 0);
         Ok(true)
+    }
+
+    /// Counts traffic for `thalweg top`. A client has no principal before its login.
+    #[inline]
+    fn meter(&self, request_bytes: usize, response_bytes: usize) {
+        let meter = &self.connections.client_meter;
+        if meter.is_on() && self.login.is_none() && self.client.session.is_established() {
+            let who = self.client.session.who(self.client.peer.ip());
+            meter.count(&who.principal, &self.client_id, request_bytes, response_bytes);
+        }
     }
 
     fn pop(&mut self) -> Option<Bytes> {
@@ -506,6 +517,7 @@ impl Connection {
             self.unsent.subtract(taken);
             self.progress.bytes += bytes;
             self.connections.counters.sent_bytes.add(bytes as u64);
+            self.meter(0, bytes);
             self.active = self.connections.io.cached_now();
         }
     }

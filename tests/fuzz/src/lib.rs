@@ -17,6 +17,7 @@ targets! {
     authentication,
     aws_profile,
     backup_scanner,
+    balancer_message,
     batch,
     checkpoint,
     checkpoint_files,

@@ -57,6 +57,7 @@ pub struct Cluster {
     pub history: RefCell<History>,
     pub observer: Observer,
     pub early: EarlyCounts,
+    pub balancer: check::BalancerWatch,
     pub tripwire: RefCell<Option<Tripwire>>,
     control: Control,
     prng: RefCell<Prng>,
@@ -98,6 +99,7 @@ impl Cluster {
             history: RefCell::new(History::new(plan.loses_records)),
             observer: control.observer(),
             early: EarlyCounts::default(),
+            balancer: check::BalancerWatch::default(),
             tripwire: RefCell::default(),
             prng: RefCell::new(prng),
             plan,
@@ -200,6 +202,11 @@ impl Cluster {
 
     pub fn nodes(&self) -> Nodes {
         self.control().nodes()
+    }
+
+    /// As [`nodes`](Self::nodes), only to read them.
+    pub fn stored_nodes(&self) -> Nodes {
+        self.control.nodes()
     }
 
     pub fn etcd(&self) -> &SimulatedEtcd {

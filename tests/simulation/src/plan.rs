@@ -115,6 +115,8 @@ pub struct Plan {
     /// Whether a topic has records that are large enough for sendfile.
     pub has_large_records: bool,
     pub tiering: Option<Tiering>,
+    /// The balancer acts within seconds, and its moves are checked.
+    pub has_balancer: bool,
 }
 
 /// Timeouts are short so that little virtual time holds many failovers. Default retention is short so that a log which
@@ -187,6 +189,7 @@ impl Plan {
             has_share_group: false,
             has_compacted_topic: false,
             has_large_records: false,
+            has_balancer: false,
             tiering: None,
         }
     }
@@ -248,6 +251,7 @@ impl Plan {
             has_compacted_topic: prng.chance(0.4),
             has_large_records: prng.chance(0.2),
             tiering: None,
+            has_balancer: !is_kraft,
             quorum: is_kraft.then(|| QuorumSettings {
                 has_elr: prng.chance(0.6),
                 snapshot_interval_bytes: prng.pick(&[1_000, 5_000, usize::MAX]),
@@ -332,7 +336,12 @@ impl Plan {
             ("durability", if self.is_durable { "disk" } else { "os" }.to_owned()),
         ];
         let common = COMMON_SETTINGS.iter().map(|(key, value)| (*key, (*value).to_owned()));
-        let all = common.chain(own).chain(self.membership(id)).chain(self.settings.clone());
+        let mode = if self.seed % 8 < 4 { "auto" } else { "full" };
+        let balancer =
+            [("balancer.mode", mode), ("balancer.heal.delay.ms", "1000"), ("balancer.settle.ms", "1000")];
+        let balancer =
+            balancer.into_iter().filter(|_| self.has_balancer).map(|(key, value)| (key, value.to_owned()));
+        let all = common.chain(own).chain(balancer).chain(self.membership(id)).chain(self.settings.clone());
         all.map(|(key, value)| (key.to_owned(), value)).collect()
     }
 

@@ -41,6 +41,10 @@ async fn simulate(cluster: Rc<Cluster>) -> String {
     if let Some(sharers) = sharers {
         groups += &(sharers.finish().await + ", ");
     }
+    if plan.has_balancer {
+        check::balancer_rests(&cluster).await;
+        groups += &format!("{} copies by the balancer, ", cluster.balancer.copies.get());
+    }
     check::audit(&cluster).await;
     let remote = plan.tiering.as_ref().map(|_| format!("{}, ", cluster.store.state().bucket.counts));
     let (history, remote) = (cluster.history.borrow(), remote.unwrap_or_default());

@@ -21,6 +21,13 @@ use crate::{BrokerConfig, Properties};
 /// The keys that can change at runtime, sorted by name.
 const DYNAMIC_KEYS: &[&str] = &[
     "background.threads",
+    "balancer.disk.limit.percent",
+    "balancer.disk.relief.percent",
+    "balancer.excluded.topics",
+    "balancer.heal.delay.ms",
+    "balancer.max.bytes.per.second",
+    "balancer.mode",
+    "balancer.settle.ms",
     "compression.gzip.level",
     "compression.lz4.level",
     "compression.type",

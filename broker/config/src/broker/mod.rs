@@ -162,6 +162,7 @@ pub struct BrokerConfig {
     pub has_rack_aware_selector: bool,
     /// `leader.replication.throttled.rate` and `follower.replication.throttled.rate`.
     pub replication_rates: ReplicationRates,
+    pub balancer: crate::BalancerConfig,
     /// `remote.log.*`, `rsm.config.*` and `rlmm.config.*`.
     pub tiered: TieredStorage,
     /// `log.cleaner.*`

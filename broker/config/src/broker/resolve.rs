@@ -154,6 +154,7 @@ fn broker_config(
         follower: follower::resolve(&reader)?,
         has_rack_aware_selector: reader.text("replica.selector.class")?.as_deref() == Some(RACK_AWARE),
         replication_rates: throttle::resolve(&reader)?,
+        balancer: crate::balancer::resolve(&reader)?,
         tiered: TieredStorage::Off,
         cleaner: cleaner(&reader, shards)?,
         metadata_snapshot_bytes: reader.unsigned("metadata.log.max.record.bytes.between.snapshots")?,
@@ -199,6 +200,7 @@ pub(crate) fn reconfigured(
         connection_rate_max: u32::try_from(reader.number("max.connection.creation.rate")?)
             .unwrap_or(u32::MAX),
         replication_rates: throttle::resolve(&reader)?,
+        balancer: crate::balancer::resolve(&reader)?,
         cleaner: cleaner(&reader, config.shards)?,
         cordoned_log_dirs: cordon::resolve(&reader, &config.log_dirs)?,
         groups: group::resolve(&reader)?,

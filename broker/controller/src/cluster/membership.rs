@@ -210,6 +210,10 @@ impl Cluster {
         self.candidate.active()
     }
 
+    pub(crate) async fn until_active(&self) -> Rc<ActiveController> {
+        self.candidate.until_active().await
+    }
+
     pub(crate) fn store_refusal(&self) -> Option<String> {
         self.zk.state().refusal.borrow().clone()
     }

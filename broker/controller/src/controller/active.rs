@@ -4,6 +4,7 @@
 //! One task does all of this in rounds, so no decision is based on half of a change. Every watch is set
 //! before the read that it covers.
 
+mod balancing;
 mod channel;
 mod deferral;
 mod deletion;
@@ -22,6 +23,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub(crate) use balancing::StoredIntent;
 use deferral::Deferrals;
 use plan::ReassignmentPlan;
 use request::Command;

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use thalweg_balance::planner::Reason;
+
 use super::super::node::TopicNode;
 
 /// The replicas of one partition. During a reassignment they include both the original and the target replicas.
@@ -11,6 +13,10 @@ pub struct Assignment {
     pub replicas: Vec<i32>,
     pub adding: Vec<i32>,
     pub removing: Vec<i32>,
+    /// An operator has chosen the replicas, so the balancer moves them only to heal.
+    pub is_pinned: bool,
+    /// Why the balancer has started the reassignment. None if someone else has.
+    pub reason: Option<Reason>,
 }
 
 impl Assignment {
@@ -21,17 +27,25 @@ impl Assignment {
 
     /// Reads a partition's assignment from its topic's node.
     pub fn read(topic: &TopicNode, index: i32) -> Assignment {
+        let (is_pinned, reason) =
+            (topic.thalweg_pinned.contains(&index), topic.thalweg_moves.get(&index).copied());
         let index = index.to_string();
         let of = |replicas: &BTreeMap<String, Vec<i32>>| replicas.get(&index).cloned().unwrap_or_default();
         Assignment {
             replicas: of(&topic.partitions),
             adding: of(&topic.adding_replicas),
             removing: of(&topic.removing_replicas),
+            is_pinned,
+            reason,
         }
     }
 
     /// Writes the assignment into the topic's node.
     pub fn write(&self, topic: &mut TopicNode, index: i32) {
+        topic.thalweg_pinned.remove(&index);
+        topic.thalweg_pinned.extend(self.is_pinned.then_some(index));
+        topic.thalweg_moves.remove(&index);
+        topic.thalweg_moves.extend(self.reason.map(|reason| (index, reason)));
         let index = index.to_string();
         topic.partitions.insert(index.clone(), self.replicas.clone());
         let in_progress =
@@ -62,7 +76,13 @@ impl Assignment {
     pub fn toward(&self, target: &[i32]) -> Assignment {
         let origin = self.origin();
         let (adding, removing) = (without(target, &origin), without(&origin, target));
-        Assignment { replicas: [target, &removing].concat(), adding, removing }
+        Assignment {
+            replicas: [target, &removing].concat(),
+            adding,
+            removing,
+            is_pinned: self.is_pinned,
+            reason: None,
+        }
     }
 }
 
@@ -77,10 +97,19 @@ mod tests {
     #[test]
     fn a_reassignment_has_both_replica_sets_and_may_be_replaced_or_cancelled() {
         let moving = Assignment::of(vec![1, 2, 3]).toward(&[4, 2]);
-        assert_eq!(moving, Assignment { replicas: vec![4, 2, 1, 3], adding: vec![4], removing: vec![1, 3] });
+        assert_eq!(
+            (&moving.replicas[..], &moving.adding[..], &moving.removing[..]),
+            (&[4, 2, 1, 3][..], &[4][..], &[1, 3][..])
+        );
+        let moving = Assignment { is_pinned: true, reason: Some(Reason::Restore), ..moving };
         assert_eq!((moving.target(), moving.origin()), (vec![4, 2], vec![2, 1, 3]));
         let elsewhere = moving.toward(&[5, 1]);
         assert_eq!(elsewhere.replicas, [5, 1, 2, 3], "4 is not wanted any more");
+        assert_eq!(
+            (elsewhere.is_pinned, elsewhere.reason),
+            (true, None),
+            "it is not the balancer's move any more"
+        );
         let mut node = TopicNode::new(uuid::Uuid::nil(), &[vec![9], vec![1, 2, 3]]);
         let before = node.clone();
         moving.write(&mut node, 1);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use thalweg_config::ControllerConfig;
 use thalweg_engine_core::reactor::Io;
+use thalweg_engine_core::reactor::sync::Notify;
 use thalweg_metadata::{ControllerStatistics, InternalReplication};
 use thalweg_net::Connector;
 use thalweg_node_store::{Session, StoreError};
@@ -32,6 +33,8 @@ pub(crate) struct Candidate {
     /// Other brokers are better connected, and get a head start in an election.
     is_unfit: Cell<bool>,
     active: RefCell<Option<Rc<ActiveController>>>,
+    /// Notified when this broker has become the active controller.
+    elected: Notify,
     /// The number of unclean leader elections in this broker's earlier controller epochs.
     earlier_unclean_elections: Cell<u64>,
 }
@@ -46,6 +49,7 @@ impl Candidate {
             demoted: RefCell::default(),
             is_unfit: Cell::new(false),
             active: RefCell::default(),
+            elected: Notify::new(),
             earlier_unclean_elections: Cell::new(0),
         }
     }
@@ -53,6 +57,16 @@ impl Candidate {
     /// The active controller, if it runs on this broker.
     pub(crate) fn active(&self) -> Option<Rc<ActiveController>> {
         self.active.borrow().clone()
+    }
+
+    /// Waits until this broker is the active controller.
+    pub(crate) async fn until_active(&self) -> Rc<ActiveController> {
+        loop {
+            match self.active().filter(|active| !active.has_resigned()) {
+                Some(active) => return active,
+                None => self.elected.notified().await,
+            }
+        }
     }
 
     pub(crate) fn set_health(&self, demoted: BTreeSet<i32>, is_unfit: bool) {
@@ -110,6 +124,7 @@ impl Candidate {
                     active.state.borrow_mut().set_internal_topics(self.internal_topics.borrow().clone());
                     active.demote(self.demoted.borrow().clone());
                     self.active.replace(Some(Rc::clone(&active)));
+                    self.elected.notify_all();
                     let watch = async {
                         loop {
                             self.vacant.marked().await;

@@ -76,6 +76,37 @@ impl ClusterCatalog<'_> {
         Err(CreationError::new(CreationFault::Config, TieringError::NotOnAllBrokers(lacking).to_string()))
     }
 
+    /// Splits off the brokers that the balancer avoids, and keeps as many of them in reserve as `replicas` takes.
+    fn within_limits<'a>(
+        &self,
+        usable: Vec<BrokerRack<'a>>,
+        replicas: usize,
+    ) -> (Vec<BrokerRack<'a>>, Vec<BrokerRack<'a>>) {
+        let limits = self.state.placement_limits();
+        let (mut reserve, wanted): (Vec<_>, Vec<_>) =
+            usable.iter().partition(|(id, _)| limits.avoided.contains(id));
+        if !wanted.iter().any(|(id, _)| self.state.is_active(*id)) {
+            return (usable, Vec::new());
+        }
+        reserve.sort_by_key(|(id, _)| (limits.full.contains(id), !self.state.is_active(*id)));
+        reserve.truncate(replicas.saturating_sub(wanted.len()));
+        (wanted, reserve)
+    }
+
+    /// Refuses new replicas on a broker whose disks refuse records. Clients cannot work without the internal topics, so those are exempt.
+    ///
+    /// # Errors
+    /// The message for the client.
+    pub(super) fn check_space(&self, topic: &str, assigned: &[Vec<i32>]) -> Result<(), String> {
+        let full = &self.state.placement_limits().full;
+        match assigned.iter().flatten().find(|id| full.contains(id) && !topic.starts_with("__")) {
+            Some(id) => Err(format!(
+                "The partitions would need a replica on broker {id}, whose disks are full. Free some space, add a broker, or use fewer replicas."
+            )),
+            None => Ok(()),
+        }
+    }
+
     /// The replicas of new partitions of `topic`, for a layout that was validated against this catalog.
     pub(super) fn assign(
         &self,
@@ -90,11 +121,13 @@ impl ClusterCatalog<'_> {
         let members = self.state.members();
         let usable = members.iter().filter(|(_, member)| !member.cordoned);
         let usable: Vec<BrokerRack<'_>> = usable.map(|(id, member)| (*id, member.rack.as_deref())).collect();
+        let (usable, reserve) = self.within_limits(usable, replicas);
         // A broker in controlled shutdown counts as down, unless no other runs.
         let has_active = usable.iter().any(|(id, _)| self.state.is_active(*id));
         let is_live =
             |id| if has_active { self.state.is_active(id) } else { self.state.brokers().contains_key(&id) };
-        let (brokers, down): (Vec<_>, Vec<_>) = usable.into_iter().partition(|(id, _)| is_live(*id));
+        let (brokers, mut down): (Vec<_>, Vec<_>) = usable.into_iter().partition(|(id, _)| is_live(*id));
+        down.extend(reserve);
         let random = || usize::try_from(random() % brokers.len().max(1) as u64).unwrap_or(0);
         let origin = match self.state.topic(topic) {
             None => Origin { broker: random(), shift: random(), partition: 0 },

@@ -37,7 +37,7 @@ mod simulation;
 mod state;
 mod topics;
 
-pub(crate) use active::ActiveController;
+pub(crate) use active::{ActiveController, StoredIntent};
 pub(crate) use assignment::Assignment;
 pub(crate) use candidate::Candidate;
 pub(crate) use fence::depose;

@@ -1,6 +1,7 @@
 //! The controller's state machine. It is pure: its owner reads ZooKeeper, writes the changes that it computes, and sends its
 //! requests.
 
+mod balancing;
 mod deletion;
 mod internal_topics;
 mod members;
@@ -16,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::rc::Rc;
 
+use thalweg_balance::balancer::PlacementLimits;
 use thalweg_metadata::OFFSETS_TOPIC;
 use uuid::Uuid;
 
@@ -25,6 +27,7 @@ use super::outbox::{Name, Outbox};
 use super::partition::{Broker, Brokers, Leadership, Partition};
 use crate::bounds::PARTITIONS_PER_BATCH_MAX;
 
+pub(crate) use balancing::name_of;
 pub(crate) use internal_topics::MinIsrChange;
 pub(crate) use reassignment::{ReassignmentError, ReassignmentStep};
 pub(crate) use request::{Election, alteration_response, refused_alteration};
@@ -83,6 +86,9 @@ pub(super) struct State {
     has_group_records: bool,
     /// All topics have been read. Until then no request is sent to any broker.
     is_loaded: bool,
+    /// The cluster had no topic then.
+    was_empty: bool,
+    placement_limits: PlacementLimits,
     unclean_elections: u64,
 }
 
@@ -104,13 +110,20 @@ impl State {
             deleting: BTreeSet::new(),
             has_group_records: false,
             is_loaded: false,
+            was_empty: false,
+            placement_limits: PlacementLimits::default(),
             unclean_elections: 0,
         }
     }
 
     /// Records that brokers, topics and deletion marks have all been read once.
     pub(super) fn set_loaded(&mut self) {
+        self.was_empty |= !self.is_loaded && self.topics.is_empty();
         self.is_loaded = true;
+    }
+
+    pub(super) fn was_empty(&self) -> bool {
+        self.was_empty
     }
 
     pub(super) fn is_loaded(&self) -> bool {

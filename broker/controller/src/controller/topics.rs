@@ -10,8 +10,8 @@ use thalweg_engine_core::io::Monotonic;
 use thalweg_metadata::bounds::PARTITIONS_PER_CREATION_MAX;
 use thalweg_metadata::{
     ChangeError, Creation, CreationError, CreationFault, DeletionError, Expansion, ExpansionError,
-    MetadataImage, MetricNames, PartitionBudget, REPLICAS_DEFAULT, TopicRef, TopicSpec, validate_creation,
-    validate_deletion, validate_expansion,
+    MetadataImage, MetricNames, PartitionBudget, REPLICAS_DEFAULT, ReplicaLayout, TopicRef, TopicSpec,
+    validate_creation, validate_deletion, validate_expansion,
 };
 use thalweg_node_store::{Op, StoreError};
 use uuid::Uuid;
@@ -102,10 +102,15 @@ impl ActiveController {
             let catalog = ClusterCatalog { state: &self.state.borrow(), image };
             let topic = validate_creation(spec, &catalog, names)?;
             catalog.check_tiering(&topic.config)?;
-            (catalog.assign(&spec.name, topic.layout, || self.random()), topic.overrides, topic.config)
+            let replicas = catalog.assign(&spec.name, topic.layout, || self.random());
+            catalog
+                .check_space(&spec.name, &replicas)
+                .map_err(|message| CreationError::new(CreationFault::ReplicationFactor, message))?;
+            (replicas, topic.overrides, topic.config)
         };
         let id = if validate_only { Uuid::nil() } else { node::new_topic_id(&self.io) };
-        let assignment = node::write(&TopicNode::new(id, &replicas));
+        let thalweg_pinned = spec.assignments.iter().map(|(index, _)| *index).collect();
+        let assignment = node::write(&TopicNode { thalweg_pinned, ..TopicNode::new(id, &replicas) });
         let settings = node::write(&ConfigNode { version: 1, config: overrides });
         check_size(&spec.name, assignment.len() + settings.len())
             .map_err(|message| CreationError::new(CreationFault::Policy, message))?;
@@ -182,13 +187,20 @@ impl ActiveController {
         validate_only: bool,
     ) -> Result<usize, ExpansionError> {
         let name = &expansion.topic;
-        let replicas = {
+        let (replicas, is_manual) = {
             let catalog = ClusterCatalog { state: &self.state.borrow(), image };
-            catalog.assign(name, validate_expansion(expansion, &catalog, room)?, || self.random())
+            let layout = validate_expansion(expansion, &catalog, room)?;
+            let is_manual = matches!(layout, ReplicaLayout::Given(_));
+            let replicas = catalog.assign(name, layout, || self.random());
+            catalog
+                .check_space(name, &replicas)
+                .map_err(|message| ExpansionError::ReplicationFactor(message.into()))?;
+            (replicas, is_manual)
         };
         let found = self.topic_node(name).await.map_err(ChangeError::from)?;
         let (mut topic, version) = found.ok_or_else(|| ExpansionError::NoTopic(name.clone()))?;
         let (there, added) = (topic.partitions.len(), replicas.len());
+        topic.thalweg_pinned.extend((0..expansion.count).skip(there).filter(|_| is_manual));
         topic.partitions.extend((there..).map(|index| index.to_string()).zip(replicas));
         if i32::try_from(topic.partitions.len()) != Ok(expansion.count)
             || topic.partitions.len() != there + added

@@ -12,11 +12,11 @@ use thalweg_lifecycle::{BrokerContext, FatalError, Host, Lifecycle};
 use thalweg_metadata::acl::{Binding, Filter};
 use thalweg_metadata::delegation::TokenError;
 use thalweg_metadata::{
-    Admin, AdvertisedListener, Alteration, AlterationError, ChangeError, ControlPlane, ControllerStatistics,
-    Creation, CreationError, DeletionError, Election, ElectionResult, Expansion, ExpansionError, InterBroker,
-    InternalTopic, IsrOutcome, IsrProposal, LookupError, PartitionName, Pending, QuotaChange, Reassignment,
-    ReassignmentError, ReassignmentTarget, TokenUpdate, TopicRef, TopicSpec, UnregistrationError,
-    UserSetting,
+    Admin, AdvertisedListener, Alteration, AlterationError, BalancerStatistics, ChangeError, ControlPlane,
+    ControllerStatistics, Creation, CreationError, DeletionError, Election, ElectionResult, Expansion,
+    ExpansionError, InterBroker, InternalTopic, IsrOutcome, IsrProposal, LookupError, PartitionName, Pending,
+    QuotaChange, Reassignment, ReassignmentError, ReassignmentTarget, Refusal, TokenUpdate, TopicRef,
+    TopicSpec, UnregistrationError, UserSetting,
 };
 use thalweg_protocol::control::{
     AlterPartitionRequest, AlterPartitionResponse, LeaderAndIsrRequest, LeaderAndIsrTopicErrors,
@@ -102,6 +102,23 @@ impl ControlPlane for ZooKeeperPlane {
 
     fn controller_statistics(&self) -> Option<ControllerStatistics> {
         Some(self.cluster().map(|cluster| cluster.controller_statistics()).unwrap_or_default())
+    }
+
+    fn balancer_statistics(&self) -> Option<BalancerStatistics> {
+        self.0.balancing.borrow().upgrade()?.statistics()
+    }
+
+    fn command_balancer(&self, command: Vec<u8>) -> Pending<'_, Option<Result<Vec<u8>, Refusal>>> {
+        let response = self.call_store(async move |there| {
+            let term = there.balancing.borrow().upgrade();
+            let term = term.ok_or_else(|| {
+                (ResponseError::NotController, "This broker is not the active controller.".to_owned())
+            })?;
+            term.execute(&command).await
+        });
+        Box::pin(async {
+            Some(response.await.unwrap_or_else(|error| Err((error.code(), error.to_string()))))
+        })
     }
 
     fn store_refusal(&self) -> Option<String> {

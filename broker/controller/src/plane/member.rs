@@ -1,6 +1,6 @@
 //! The per-shard service of a cluster member. Only the one on the controller shard has a ZooKeeper session.
 
-use std::cell::OnceCell;
+use std::cell::{OnceCell, RefCell};
 use std::ops::Deref;
 use std::path::Path;
 use std::rc::{Rc, Weak};
@@ -17,6 +17,7 @@ use thalweg_runtime::Shard;
 use thalweg_runtime::budget::MemoryBudget;
 
 use super::alter_partition::ProposalQueue;
+use super::balancing::Term;
 use super::fencing::ControllerEpochs;
 use super::late::Announced;
 use super::reconciliation::Reconciliation;
@@ -95,6 +96,8 @@ pub(super) struct ClusterMember {
     pub host: OnceCell<Weak<dyn Host>>,
     /// The cluster membership. Set before the listeners open.
     pub cluster: OnceCell<Rc<Cluster>>,
+    /// The balancer, while this broker is the active controller.
+    pub balancing: RefCell<Weak<Term>>,
     pub proposals: ProposalQueue,
     pub reconciliation: Reconciliation,
     pub producer_ids: ProducerIds,
@@ -133,6 +136,7 @@ impl ClusterMember {
             replicas: OnceCell::new(),
             host: OnceCell::new(),
             cluster: OnceCell::new(),
+            balancing: RefCell::default(),
             proposals: ProposalQueue::default(),
             reconciliation: Reconciliation::default(),
             producer_ids: ProducerIds::default(),

@@ -6,6 +6,7 @@
 
 mod acls;
 mod alter_partition;
+mod balancing;
 mod disks;
 mod failover;
 mod features;

@@ -191,10 +191,12 @@ pub(super) async fn reassignments(
 ) -> Option<Result<Vec<Reassignment>, ResponseError>> {
     let list = move |active: Rc<ActiveController>| async move {
         let reassignments = active.reassignments(requested.as_deref()).into_iter();
-        let described =
-            |((topic, index), Assignment { replicas, adding, removing }): ((Rc<str>, i32), Assignment)| {
-                Reassignment { partition: (topic.to_string(), index), replicas, adding, removing }
-            };
+        let described = |((topic, index), Assignment { replicas, adding, removing, .. }): (
+            (Rc<str>, i32),
+            Assignment,
+        )| {
+            Reassignment { partition: (topic.to_string(), index), replicas, adding, removing }
+        };
         reassignments.map(described).collect()
     };
     Some(as_controller(member, list).await)

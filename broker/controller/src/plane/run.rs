@@ -14,8 +14,8 @@ use thalweg_runtime::first_of;
 use super::disks::Disks;
 use super::member::ClusterMember;
 use super::{
-    acls, alter_partition, failover, features, readiness, reconciliation, restore, retention_pause, settings,
-    tiering, to_controller, tokens,
+    acls, alter_partition, balancing, failover, features, readiness, reconciliation, restore,
+    retention_pause, settings, tiering, to_controller, tokens,
 };
 use crate::cluster::Cluster;
 
@@ -82,6 +82,7 @@ async fn serve(
     let registered = stop.unless_requested(Disks::register(member, cluster, identity, node, admitted));
     let Some(disks) = registered.await.transpose()? else { return Ok(()) };
     io.spawn("retention pause", retention_pause::run(Rc::clone(member), Rc::clone(cluster))).detach();
+    io.spawn("balancer", balancing::run(Rc::clone(member), Rc::clone(cluster))).detach();
     host.started(&partitions);
     let (mut failure, mut superseded) = (None, None);
     first_of(async { failure = stop.unless_requested(replicas.watch_disks()).await }, async {

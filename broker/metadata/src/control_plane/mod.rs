@@ -22,6 +22,7 @@ use std::collections::BTreeSet;
 use std::future::Future;
 use std::pin::Pin;
 
+use kafka_protocol::error::ResponseError;
 use thalweg_config::tiered::ListTopicConfig;
 use thalweg_engine_core::id::TopicPartition;
 
@@ -51,6 +52,17 @@ pub trait ControlPlane: Admin + InterBroker {
     /// This broker's controller metrics. None if it can never be a controller. Call it on the controller shard.
     fn controller_statistics(&self) -> Option<ControllerStatistics> {
         None
+    }
+
+    /// The balancer's metrics, while this broker is the active controller. Call it on the controller shard.
+    fn balancer_statistics(&self) -> Option<BalancerStatistics> {
+        None
+    }
+
+    /// Has the active controller on this broker carry out a command of `thalweg-balance`, and returns the response. Both are in the
+    /// encoding of that crate. None if this control plane has no balancer. The wait is bounded.
+    fn command_balancer(&self, _command: Vec<u8>) -> Pending<'_, Option<Result<Vec<u8>, Refusal>>> {
+        Box::pin(async { None })
     }
 
     /// Why this broker refuses its etcd, which was restored or lacks this cluster. Only the controller shard knows.
@@ -160,6 +172,18 @@ pub struct ControllerStatistics {
     /// Unclean leader elections since the process started.
     pub unclean_elections: u64,
 }
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct BalancerStatistics {
+    pub moves: usize,
+    pub bytes_left: u64,
+    /// Replicas are missing or a disk is too full, and an operator has to act.
+    pub is_blocked: bool,
+    pub is_paused: bool,
+}
+
+/// The error code and the message with which a request fails.
+pub type Refusal = (ResponseError, String);
 
 /// The ISR that a leader proposes, and the epochs of the partition state that it is based on.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -11,16 +11,15 @@ use thalweg_engine_core::log::Log;
 use thalweg_engine_core::volume::Volume;
 use thalweg_metadata::Metadata;
 use thalweg_replication::{ReplicaManager, ReplicaStatus};
-use thalweg_runtime::{InTurns, Shard, first_of};
+use thalweg_runtime::{Shard, first_of};
 use thalweg_share::SharePartitions;
 use thalweg_statistics::refused_writes::RefusedWrites;
 use thalweg_tiered::service::RemoteLogs;
-use uuid::Uuid;
 
 pub use kafka::KafkaSampler;
 
 use crate::bounds::TOPICS_PER_TURN;
-use crate::sample::{Directory, Partition, ReplicaSample, Sample, TrafficSums};
+use crate::sample::{Directory, Partition, ReplicaSample, Sample};
 use crate::survey::Surveyor;
 use crate::{ApiName, ConnectionCounts, ServedCertificates, ShardMetrics};
 
@@ -51,16 +50,15 @@ pub async fn serve_samples(sampler: Rc<Sampler>) {
 }
 
 async fn respond_to_requests(sampler: &Sampler) {
-    let mut traffic = TrafficSums::default();
     loop {
         sampler.metrics.sample_request.requested().await;
-        let sample = take_sample(sampler, &mut traffic).await;
+        let sample = take_sample(sampler).await;
         sampler.metrics.sample_request.respond(sample);
     }
 }
 
-/// Takes a sample of this shard, and adds the traffic since the last sample to `traffic`.
-pub(crate) async fn take_sample(sampler: &Sampler, traffic: &mut TrafficSums) -> Sample {
+pub(crate) async fn take_sample(sampler: &Sampler) -> Sample {
+    let traffic = &sampler.surveyor.inquiries.traffic;
     // Read the committed offsets before the high watermarks, because a commit that is newer than they are
     // would hide lag.
     let groups = group::positions(&sampler.groups).await;
@@ -71,17 +69,12 @@ pub(crate) async fn take_sample(sampler: &Sampler, traffic: &mut TrafficSums) ->
             replicas.extend(users.clone().map(|log| ReplicaSample::of(log, &sampler.replicas)));
         }
         partitions.extend(users.map(|log| {
-            traffic.add(log);
+            traffic.update(log);
             partition(log, &sampler.replicas)
         }));
         sampler.shard.io.yield_now().await;
     }
-    traffic.all += sampler.shard.storage.take_removed_traffic();
-    let image = sampler.metadata.snapshot();
-    let is_deleted = |topic: &Uuid| image.topic_by_id(*topic).is_none();
-    for topic in traffic.by_topic.keys().copied().filter_in_turns(&sampler.shard.io, is_deleted).await {
-        traffic.by_topic.remove(&topic);
-    }
+    traffic.prune(&sampler.shard, &sampler.metadata.snapshot()).await;
     Sample {
         connections: sampler.connections.open(),
         encrypted: sampler.connections.encrypted().into(),
@@ -95,11 +88,12 @@ pub(crate) async fn take_sample(sampler: &Sampler, traffic: &mut TrafficSums) ->
         cold: sampler.shard.storage.cold_totals(),
         directories: directories(sampler),
         partitions,
-        traffic: traffic.clone(),
+        traffic: traffic.sums(),
         groups,
         share: sampler.share_partitions.statistics(),
         share_sessions: sampler.share_partitions.sessions().count(),
         survey: sampler.surveyor.findings(),
+        balancer: sampler.surveyor.control_plane.balancer_statistics(),
         tiered: sampler
             .tiered
             .as_ref()
@@ -122,14 +116,6 @@ fn partition(log: &Log, replicas: &ReplicaManager) -> Partition {
     };
     let (size_bytes, high_watermark) = (log.size_bytes(), log.high_watermark().get());
     Partition { id, size_bytes, high_watermark, is_settled_leader, factor_during_move, lag }
-}
-
-impl TrafficSums {
-    fn add(&mut self, log: &Log) {
-        let more = log.take_traffic();
-        self.all += more;
-        *self.by_topic.entry(log.id().topic).or_default() += more;
-    }
 }
 
 fn directories(sampler: &Sampler) -> Vec<Directory> {

@@ -1,5 +1,5 @@
 //! The survey: polls other brokers in the background for the end offsets of the partitions that they lead,
-//! for the controller's reassignments, and for whether they still list this broker as alive.
+//! for the controller's reassignments and balancer, for their load, and for whether they still list this broker as alive.
 //!
 //! Invariants: it sends nothing unless metrics or the status page are being read; a sample takes the latest
 //! results and never waits for new ones.
@@ -11,6 +11,8 @@ use std::sync::Arc;
 
 use kafka_protocol::messages::{ApiKey, MetadataRequest, MetadataResponse};
 use kafka_protocol::protocol::{Decodable, Encodable};
+use thalweg_balance::message::{Command, Status, Top};
+use thalweg_balance::stop::StopRequest;
 use thalweg_config::BrokerConfig;
 use thalweg_coordinator::GroupCoordinator;
 use thalweg_engine_core::io::Monotonic;
@@ -20,8 +22,9 @@ use thalweg_net::{BrokerDirectory, Connector, PeerPool};
 use thalweg_runtime::{first_of, join_all};
 
 use crate::ShardMetrics;
-use crate::bounds::SURVEY_TIMEOUT;
+use crate::bounds::{INQUIRY_TIMEOUT, STATUS_TOP_ROWS, STOP_QUESTION_TIMEOUT, SURVEY_TIMEOUT};
 use crate::findings::{Findings, Measurements, Reassignments, is_recent};
+use crate::inquiry::Inquiries;
 
 mod end_offsets;
 mod reassignments;
@@ -38,6 +41,7 @@ pub struct Surveyor {
     pub connector: Arc<Connector>,
     pub control_plane: Rc<dyn ControlPlane>,
     pub groups: Rc<GroupCoordinator>,
+    pub inquiries: Rc<Inquiries>,
     pub latest: Latest,
 }
 
@@ -47,6 +51,8 @@ pub struct Latest {
     measurements: RefCell<Arc<Measurements>>,
     reassignments: RefCell<Option<(Monotonic, Reassignments)>>,
     confirmed_at: Cell<Option<Monotonic>>,
+    top: RefCell<Option<Arc<Top>>>,
+    balancer: RefCell<Option<Arc<Result<Status, String>>>>,
 }
 
 impl Surveyor {
@@ -58,12 +64,46 @@ impl Surveyor {
             measurements: Arc::clone(&latest.measurements.borrow()),
             reassignments: reassignments.map(|(_, found)| found).unwrap_or_default(),
             is_confirmed_alive: latest.confirmed_at.get().is_some_and(|at| is_recent(at, now)),
+            top: latest.top.borrow().clone(),
+            balancer: latest.balancer.borrow().clone(),
         }
     }
 
     /// Polls other brokers on demand, until the shard stops.
     pub(crate) async fn run(&self) {
-        first_of(self.survey_lag(), self.survey_reassignments()).await;
+        let for_operators = Box::pin(first_of(self.survey_overview(), self.answer_stop_questions()));
+        first_of(first_of(self.survey_lag(), self.survey_reassignments()), for_operators).await;
+    }
+
+    async fn survey_overview(&self) {
+        let demand = &self.metrics.overview_demand;
+        loop {
+            demand.signalled().await;
+            let round = async || {
+                let status = self.inquiries.ask_controller(Command::Status, INQUIRY_TIMEOUT).await;
+                self.latest
+                    .balancer
+                    .replace(status.map_err(|error| error.to_string()).transpose().map(Arc::new));
+                let mut top = self.inquiries.top().await.ok();
+                top.iter_mut().for_each(|top| top.rank(STATUS_TOP_ROWS));
+                self.latest.top.replace(top.map(Arc::new));
+            };
+            demand.repeat(&self.io, round).await;
+            self.latest.top.take();
+            self.latest.balancer.take();
+        }
+    }
+
+    async fn answer_stop_questions(&self) {
+        loop {
+            for (caller, answer) in self.metrics.stop_questions.next().await {
+                let request =
+                    StopRequest { broker: self.metadata.image().broker.id, caller, maintenance_seconds: 0 };
+                let _unheard = answer.send(
+                    self.inquiries.ask_controller(Command::MayStop(request), STOP_QUESTION_TIMEOUT).await,
+                );
+            }
+        }
     }
 
     async fn survey_lag(&self) {

@@ -12,7 +12,6 @@ use thalweg_metadata::Metadata;
 pub use crate::http::{Response, respond};
 pub use parser::{Family, parse, value};
 
-use crate::sample::TrafficSums;
 use crate::sample_request::SampleResponse;
 use crate::sampler::take_sample;
 use crate::view::View;
@@ -23,7 +22,7 @@ pub async fn scrape(sampler: &Sampler, path: &str) -> String {
     let (metadata, shards) = (Arc::clone(&sampler.metadata), vec![Arc::clone(&sampler.metrics)]);
     let apis = Arc::clone(&sampler.offered_apis);
     let source = Source { metadata, shards, apis, started: SystemTime::now(), driver: None };
-    let sample = Some(Arc::new(take_sample(sampler, &mut TrafficSums::default()).await));
+    let sample = Some(Arc::new(take_sample(sampler).await));
     let view = || View {
         source: &source,
         image: source.metadata.snapshot(),
@@ -35,7 +34,7 @@ pub async fn scrape(sampler: &Sampler, path: &str) -> String {
 
 /// Delivers a sample, so that [`respond`] does not wait for the shard. It has the families of tiered storage and etcd too.
 pub async fn deliver_sample(sampler: &Sampler) {
-    let mut sample = take_sample(sampler, &mut TrafficSums::default()).await;
+    let mut sample = take_sample(sampler).await;
     // The simulated disk uses a different path, so replace it by the configured one.
     sample.directories[0].path.clone_from(&sampler.surveyor.config.log_dirs[0]);
     sample.tiered = Some(Vec::new());

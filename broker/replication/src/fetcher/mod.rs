@@ -47,7 +47,7 @@ use crate::bounds::{NEW_FOLLOWER_BACKOFF, REMOTE_RESTARTS_MAX};
 use crate::membership::Membership;
 use crate::replica::{Replica, ReplicaTable};
 use crate::statistics::ReplicationTotals;
-use crate::throttle::Throttle;
+use crate::throttle::{Throttle, stricter};
 use crate::tier::Tier;
 
 pub use ahead::{FETCH_AHEAD_FEATURE, FETCHER_SOFTWARE};
@@ -202,10 +202,17 @@ impl Context {
         if replica.lag() == 0 {
             return None;
         }
-        let image = self.metadata.image();
-        let rate = image.config.replication_rates.follower?;
-        let throttled = &image.topic_by_id(replica.id().topic)?.config.throttled_followers;
-        let is_throttled = throttled.contains(replica.id().index, image.broker.id);
-        is_throttled.then_some((&self.membership.as_ref()?.follower_throttle, rate))
+        let (image, id, membership) = (self.metadata.image(), replica.id(), self.membership.as_ref()?);
+        let is_listed = || {
+            image
+                .topic_by_id(id.topic)
+                .is_some_and(|topic| topic.config.throttled_followers.contains(id.index, image.broker.id))
+        };
+        let configured = image.config.replication_rates.follower.filter(|_| is_listed());
+        let balancer = &membership.balancer_throttle;
+        stricter(
+            configured.map(|rate| (&membership.follower_throttle, rate)),
+            balancer.rate_of(id, image.broker.id).map(|rate| (&balancer.receiving, rate)),
+        )
     }
 }

@@ -4,6 +4,7 @@
 
 mod acl;
 mod admin;
+mod balancer;
 mod controller;
 mod coordinator;
 mod group;

@@ -12,7 +12,7 @@ use thalweg_controller_model::{SimulatedEtcd, SimulatedQuorum};
 use thalweg_engine_sim::SimWorld;
 
 pub use self::nodes::Nodes;
-pub use self::observer::{Observer, State};
+pub use self::observer::{Observer, State, View};
 use crate::machine::{Host, Network, Process};
 use crate::plan::{ControlPlane, Plan};
 

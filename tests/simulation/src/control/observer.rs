@@ -78,6 +78,9 @@ impl Observer {
         if self.seen_version.replace(self.version()) == self.version() {
             return;
         }
+        if cluster.plan.has_balancer {
+            cluster.balancer.observe(cluster, &cluster.stored_nodes());
+        }
         let (mut known, mut states) = (self.states.take(), BTreeMap::new());
         for (partition, revision) in self.revisions() {
             let state =

@@ -3,6 +3,7 @@
 //! A scenario that names a canary has to pass without it and to fail with it.
 
 mod ahead;
+mod balancer;
 mod damage;
 mod disk;
 mod early;
@@ -48,6 +49,8 @@ pub struct Scenario {
     name: &'static str,
     pub control_plane: ControlPlane,
     is_tiered: bool,
+    /// It has a fourth broker, and a balancer that acts within seconds.
+    has_balancer: bool,
     /// Broker settings in addition to those of a calm plan.
     settings: &'static [(&'static str, &'static str)],
     pub canary: Option<canary::Canary>,
@@ -67,12 +70,14 @@ macro_rules! scenarios {
                     name: stringify!($name),
                     control_plane,
                     is_tiered: stringify!($module) == "tiered",
+                    has_balancer: stringify!($module) == "balancer",
                     settings: match stringify!($module) {
                         "failover" => &failover::SETTINGS,
                         "early" | "group" | "transaction" => &WITHOUT_PROBES,
                         "health" => &health::SETTINGS,
                         "rights" => &rights::SETTINGS,
                         "ahead" => &ahead::SETTINGS,
+                        "balancer" => &balancer::SETTINGS,
                         _ => &[],
                     },
                     canary: [$(canary::Canary::from($canary))?].first().copied(),
@@ -86,6 +91,14 @@ macro_rules! scenarios {
 
 scenarios! {
     Zookeeper, Etcd {
+        balancer::a_dead_broker_is_replaced_across_a_failover_and_filled_again_with_the_fewest_copies => None,
+        balancer::a_rolling_restart_with_permits_keeps_the_minimum_and_copies_nothing => None,
+        balancer::one_permit_outlasts_its_controller => None,
+        balancer::no_broker_may_stop_right_after_another_has_crashed => None,
+        balancer::a_pause_outlasts_its_controller => None,
+        balancer::a_foreign_reassignment_and_a_manual_assignment_stay => None,
+        balancer::a_full_disk_gets_no_copy_and_no_new_partition => None,
+        balancer::a_decommission_goes_on_under_the_next_controller => None,
         replication::a_former_leader_of_an_idle_partition_follows_again => Some(Canary::EmptyEpochKept),
         replication::an_empty_replica_joins_the_isr_only_by_its_own_fetch => Some(Canary::StaleProgressJoinsIsr),
         replication::retention_waits_for_the_topics_settings => Some(Canary::RetentionWithDefaults),
@@ -208,6 +221,7 @@ scenarios! {
         etcd::a_controller_whose_watch_hangs_elects_a_leader_promptly => None,
         etcd::the_first_broker_after_a_mass_expiry_does_not_take_every_partition => None,
         outage::no_request_waits_for_an_etcd_without_a_quorum => None,
+        balancer::no_broker_may_stop_without_a_quorum => None,
         outage::no_request_waits_for_a_full_etcd => None,
         outage::an_election_in_etcd_fails_no_request => None,
         etcd::leaders_serve_while_etcd_has_no_quorum => None,
@@ -311,6 +325,7 @@ impl Scenario {
     /// If the scenario fails.
     pub fn run(&'static self, seed: u64) {
         let mut plan = Plan::calm(seed, self.control_plane);
+        (plan.has_balancer, plan.brokers) = (self.has_balancer, plan.brokers + i32::from(self.has_balancer));
         let is_for = |key: &str, plane| key.starts_with(&format!("{plane}.")) && plane != self.control_plane;
         let is_foreign = |key: &str| is_for(key, ControlPlane::Etcd) || is_for(key, ControlPlane::Zookeeper);
         plan.settings.extend(

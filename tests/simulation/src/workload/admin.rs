@@ -2,6 +2,8 @@
 
 use std::rc::Rc;
 
+use thalweg_balance::Order;
+use thalweg_balance::message::{Command, Request, Top};
 use thalweg_controller::testing::Op;
 
 use super::{KEPT, Workload, random_replicas};
@@ -126,4 +128,38 @@ pub async fn move_partitions(workload: Rc<Workload>) {
             _ => client.elect_preferred_leaders().await,
         };
     }
+}
+
+/// Orders rebalances, pauses the balancer, takes permits to stop, and asks for the load. Any of it may fail.
+pub async fn direct_balancer(workload: Rc<Workload>) {
+    let (cluster, mut client) = (&workload.cluster, Client::new(&workload.cluster));
+    while workload.continues_after(5_000).await {
+        let broker = cluster.any_broker();
+        match cluster.random(|prng| prng.below(8)) {
+            0..=2 => _ = client.command::<()>(Command::Order(rebalance())).await,
+            3 => _ = client.command::<()>(Command::CancelOrder).await,
+            4 => {
+                let _unknown = client.command::<()>(Command::SetPaused(true)).await;
+                cluster.sleep_between_ms(0, 2_000).await;
+                let _unknown = client.command::<()>(Command::SetPaused(false)).await;
+            }
+            5 | 6 => {
+                let _unknown = client.may_stop(broker, "operator").await;
+                cluster.sleep_between_ms(0, 2_000).await;
+                let _unknown = client.command::<bool>(Command::ReturnPermit(broker)).await;
+            }
+            _ => drop(client.inquire::<Top>(broker, &Request::Top).await),
+        }
+    }
+}
+
+pub fn rebalance() -> Order {
+    let order = Order {
+        throttle: 1 << 20,
+        concurrent_moves: 3,
+        tolerance_percent: 10,
+        disk_limit_percent: 90,
+        ..Order::default()
+    };
+    Order { rebalances: true, rack_aware: true, ..order }
 }

@@ -14,6 +14,7 @@ use std::rc::Rc;
 
 use thalweg_engine_core::reactor::Task;
 
+pub use admin::rebalance;
 pub use consumer_group::ConsumerGroup;
 pub use share_group::ShareGroup;
 
@@ -120,6 +121,9 @@ impl Workload {
             io.spawn("probe", probe::classic_group(this())),
             io.spawn("probe", probe::descriptions(this())),
         ];
+        if self.cluster.plan.has_balancer {
+            clients.push(io.spawn("admin", admin::direct_balancer(this())));
+        }
         if !self.cluster.plan.loses_records {
             clients.extend(["first", "second"].map(|id| io.spawn("producer", transaction::run(this(), id))));
         }

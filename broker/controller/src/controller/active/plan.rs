@@ -12,7 +12,7 @@ use thalweg_node_store::Op;
 use super::super::super::node::{self, PlanNode, PlannedPartition, path};
 use super::super::assignment::Assignment;
 use super::super::outbox::Name;
-use super::super::state::Election;
+use super::super::state::{Election, ReassignmentStep};
 use super::{ActiveController, Failure};
 
 type Targets = BTreeMap<Name, Vec<i32>>;
@@ -90,7 +90,7 @@ impl ActiveController {
         let (mut steps, mut refused) = (Vec::new(), Vec::new());
         for (name, target) in &self.plan.borrow().targets {
             match self.state.borrow().planned(name, target) {
-                Ok(step) => steps.extend(step),
+                Ok(step) => steps.extend(step.map(ReassignmentStep::pinned)),
                 Err(cause) => {
                     let ((topic, index), plan) = (name, path::REASSIGN_PARTITIONS);
                     tracing::warn!(

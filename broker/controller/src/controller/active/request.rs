@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 
 use kafka_protocol::error::ResponseError;
+use thalweg_balance::TopicPartition;
+use thalweg_balance::planner::Move;
 use thalweg_engine_core::reactor::sync::{OneshotSender, oneshot};
 use thalweg_protocol::control::{AlterPartitionRequest, AlterPartitionResponse};
 
@@ -27,6 +29,8 @@ pub(super) enum Command {
     Stop(i32, i64, OneshotSender<Result<Vec<Name>, ResponseError>>),
     Elect(Election, Option<Vec<(String, i32)>>, OneshotSender<Vec<Elected>>),
     Reassign(Vec<ReassignmentTarget>, OneshotSender<Vec<Result<(), ReassignmentError>>>),
+    /// The balancer's cancellations and new moves. The response has those of the moves that were stored.
+    Balance(Vec<TopicPartition>, Vec<Move>, OneshotSender<Vec<Move>>),
 }
 
 impl ActiveController {
@@ -95,7 +99,7 @@ impl ActiveController {
         self.wait_until(|| self.state.borrow().is_loaded(), CONTROLLER_REQUEST_TIMEOUT).await
     }
 
-    fn submit(&self, command: Command) {
+    pub(super) fn submit(&self, command: Command) {
         self.commands.borrow_mut().push(command);
         if self.has_resigned.get() {
             self.reject_commands();
@@ -128,6 +132,9 @@ impl ActiveController {
             Command::Reassign(requested, response) => {
                 response.send(self.begin_reassignments(requested).await?)
             }
+            Command::Balance(cancel, start, response) => {
+                response.send(self.store_moves(&cancel, start).await?)
+            }
             Command::Elect(election, requested, response) => {
                 response.send(self.run_election(election, requested.as_deref()).await?);
             }
@@ -155,8 +162,9 @@ impl ActiveController {
         &self,
         requested: Vec<ReassignmentTarget>,
     ) -> Result<Vec<Result<(), ReassignmentError>>, Failure> {
-        let step =
-            |(name, target): &ReassignmentTarget| self.state.borrow().reassign(name, target.as_deref());
+        let step = |(name, target): &ReassignmentTarget| {
+            self.state.borrow().reassign(name, target.as_deref()).map(ReassignmentStep::pinned)
+        };
         let validated: Vec<Result<ReassignmentStep, ReassignmentError>> =
             requested.iter().map(step).collect();
         let superseded: BTreeSet<&Name> = validated.iter().flatten().map(|step| &step.name).collect();

@@ -22,6 +22,14 @@ pub(crate) struct ReassignmentStep {
     pub new: Leadership,
 }
 
+impl ReassignmentStep {
+    /// Marks the step as an operator's.
+    pub(crate) fn pinned(mut self) -> ReassignmentStep {
+        self.assigned.is_pinned = true;
+        self
+    }
+}
+
 impl State {
     /// The step that reassigns a partition to `target`, or with None cancels its reassignment.
     ///
@@ -102,7 +110,11 @@ impl State {
         };
         let is_complete =
             !wanted.is_reassigning() || awaited.iter().all(|id| isr.contains(id)) && among(&target).is_some();
-        let assigned = if is_complete { Assignment::of(target) } else { wanted };
+        let assigned = if is_complete {
+            Assignment { is_pinned: wanted.is_pinned, ..Assignment::of(target) }
+        } else {
+            wanted
+        };
         let new = among(&assigned.replicas)?;
         Some(ReassignmentStep { name: name.clone(), before: partition.assigned.clone(), assigned, new })
     }

@@ -9,7 +9,7 @@ use super::placement::{Placement, Rule};
 /// How many smaller and how many larger items are compared for one shift.
 const SAMPLE: usize = 12;
 
-pub fn even(placement: &mut Placement, rule: Rule, tolerance_bytes: u64) {
+pub(super) fn even(placement: &mut Placement, rule: Rule, tolerance_bytes: u64) {
     let mut exhausted = BTreeSet::new();
     while let Some((from, to)) = most_uneven(placement, &exhausted) {
         match choose(placement, rule, from, to, tolerance_bytes) {

@@ -3,13 +3,13 @@ use std::ops::Range;
 use super::*;
 
 const GIB: u64 = 1 << 30;
-const TOLERANCE: u32 = 10;
+const TOLERANCE: Goals = Goals::all(10);
 
 /// A SplitMix64 random number generator.
-struct Random(u64);
+pub(crate) struct Random(pub(crate) u64);
 
 impl Random {
-    fn within(&mut self, range: Range<usize>) -> usize {
+    pub(crate) fn within(&mut self, range: Range<usize>) -> usize {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
@@ -33,6 +33,7 @@ fn partition(topic: usize, index: usize, replicas: Vec<i32>, bytes: u64) -> Part
         topic_partition: TopicPartition::new(&format!("t{topic}"), index as i32),
         replicas,
         bytes,
+        traffic: 0,
         pinned: false,
     }
 }
@@ -248,7 +249,7 @@ fn large_replicas_are_swapped_for_small_ones_only_beyond_the_tolerance() {
     let moves = plan(&cluster, TOLERANCE);
     assert_eq!(copies(&moves), 4);
     assert_eq!(load(&executed(&cluster, &moves), |partition, _| partition.bytes), [22 * GIB; 2]);
-    assert_eq!(plan(&cluster, 200), []);
+    assert_eq!(plan(&cluster, Goals::all(200)), []);
 }
 
 #[test]
@@ -378,4 +379,123 @@ fn no_plan_exceeds_a_room_or_strands_a_replica_that_fits() {
             assert!(!is_stranded || !cluster.brokers.iter().any(fits), "seed {seed}: {new:?}");
         }
     }
+}
+
+fn traffic_by_broker(cluster: &Cluster) -> Vec<u64> {
+    load(cluster, |partition, position| if position == 0 { partition.traffic } else { 0 })
+}
+
+/// The partitions that broker 0 leads get 300 kB/s each, and the others 2 kB/s.
+fn heat_first_broker(mut cluster: Cluster) -> Cluster {
+    cluster
+        .partitions
+        .iter_mut()
+        .for_each(|one| one.traffic = if one.replicas[0] == 0 { 300_000 } else { 2_000 });
+    cluster
+}
+
+#[test]
+fn traffic_is_evened_out_by_leadership_and_the_quiet_partitions_make_up_the_counts() {
+    let cluster = heat_first_broker(round_robin("---", 3, 1, 9, 3));
+    let moves = plan(&cluster, TOLERANCE);
+    let after = executed(&cluster, &moves);
+    assert_eq!(
+        (copies(&moves), traffic_by_broker(&after), leader_counts(&after)),
+        (0, vec![304_000; 3], vec![3; 3])
+    );
+    assert!(moves.iter().any(|one| one.reason == Reason::Traffic));
+    assert_eq!(plan(&after, TOLERANCE), []);
+    assert_eq!(plan(&cluster, Goals { evening: Evening::Counts, ..TOLERANCE }), []);
+}
+
+#[test]
+fn traffic_takes_a_copy_only_where_no_other_replica_can_lead() {
+    let cluster = heat_first_broker(round_robin("---", 3, 1, 9, 1));
+    let moves = plan(&cluster, TOLERANCE);
+    let after = executed(&cluster, &moves);
+    assert_eq!(
+        (copies(&moves), traffic_by_broker(&after), replica_counts(&after)),
+        (4, vec![304_000; 3], vec![3; 3])
+    );
+}
+
+#[test]
+fn a_single_hot_partition_is_not_chased() {
+    let mut cluster = round_robin("---", 3, 1, 9, 3);
+    cluster.partitions[0].traffic = 900_000;
+    assert_eq!(plan(&cluster, TOLERANCE), []);
+}
+
+#[test]
+fn noisy_traffic_comes_to_rest_and_breaks_no_higher_goal() {
+    for seed in 0..200 {
+        let mut random = Random(seed);
+        let mut cluster = random_cluster(&mut random, 7, 40, seed % 2 == 0);
+        let without_traffic = executed(&cluster, &plan(&cluster, TOLERANCE));
+        let rates =
+            Vec::from_iter(cluster.partitions.iter().map(|_| (random.within(0..10) as u64).pow(3) * 10_000));
+        let mut rounds_with_moves = 0;
+        for _ in 0..30 {
+            for (one, rate) in cluster.partitions.iter_mut().zip(&rates) {
+                one.traffic = rate / 100 * random.within(98..103) as u64;
+            }
+            let moves = plan(&cluster, TOLERANCE);
+            rounds_with_moves += usize::from(!moves.is_empty());
+            cluster = executed(&cluster, &moves);
+        }
+        assert!(rounds_with_moves <= 8, "seed {seed}: {rounds_with_moves}");
+        assert_eq!(
+            squares(&replica_counts(&cluster)),
+            squares(&replica_counts(&without_traffic)),
+            "seed {seed}"
+        );
+        for (one, other) in cluster.partitions.iter().zip(&without_traffic.partitions) {
+            assert_eq!(racks(&cluster, &one.replicas), racks(&cluster, &other.replicas), "seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn a_repair_of_racks_alone_moves_no_other_partition() {
+    let mut cluster = round_robin("abab", 2, 1, 6, 2);
+    cluster.partitions[0].replicas = vec![0, 2];
+    let moves = plan(&cluster, Goals { evening: Evening::Racks, ..TOLERANCE });
+    assert_eq!((moves.len(), moves[0].reason), (1, Reason::Racks));
+}
+
+fn relieved(cluster: &Cluster, bytes: u64, is_critical: bool) -> Vec<Move> {
+    relieve(
+        cluster,
+        &[Excess { broker: 0, bytes, candidates: (0..cluster.partitions.len()).collect(), is_critical }],
+    )
+}
+
+#[test]
+fn relief_takes_the_smallest_sizeable_replicas_and_stops_when_enough_is_planned() {
+    let sizes = [0, GIB / 100, 50 * GIB, 2 * GIB, GIB, GIB];
+    let mut partitions =
+        Vec::from_iter((0..).zip(sizes).map(|(index, bytes)| partition(0, index, vec![0], bytes)));
+    partitions[5].topic_partition.topic = "__consumer_offsets".to_owned();
+    let moves = relieved(&Cluster { brokers: brokers("--"), partitions }, 3 * GIB, false);
+    assert_eq!(Vec::from_iter(moves.iter().map(|one| one.topic_partition.partition)), [3, 4]);
+}
+
+#[test]
+fn relief_gives_up_a_rack_only_for_a_critical_disk_and_rack_repair_does_not_undo_it() {
+    let mut cluster = Cluster { brokers: brokers("abb"), partitions: vec![partition(0, 0, vec![0, 1], GIB)] };
+    cluster.brokers[0].room = Room::None;
+    assert_eq!(relieved(&cluster, GIB, false), []);
+    let after = executed(&cluster, &relieved(&cluster, GIB, true));
+    assert_eq!((&after.partitions[0].replicas[..], plan(&after, TOLERANCE)), (&[2, 1][..], vec![]));
+}
+
+#[test]
+fn a_cluster_shrinks_to_one_broker_and_copies_only_what_that_lacks() {
+    let partitions =
+        [vec![1, 0, 2], vec![2, 1], vec![0]].map(|replicas| partition(replicas.len(), 0, replicas, 0)).into();
+    let mut cluster = Cluster { brokers: brokers("---"), partitions };
+    cluster.brokers[1..].iter_mut().for_each(|broker| broker.leaving = true);
+    let moves = shrink(&cluster, TOLERANCE);
+    let moves = Vec::from_iter(moves.iter().map(|one| (&one.from[..], &one.to[..], one.copies())));
+    assert_eq!(moves, [(&[1, 0, 2][..], &[0][..], 0), (&[2, 1], &[0], 1)]);
 }

@@ -30,12 +30,14 @@ struct Search<'a> {
     copies_max: i64,
 }
 
-/// Balances the bytes. Adds copies only if two brokers differ by more than the tolerance, and then aims for
+/// Balances the bytes. Adds copies only if it `may_copy` and two brokers differ by more than the tolerance, and then aims for
 /// half of it, so that new records do not immediately require another rebalance.
-pub fn even(placement: &mut Placement, rule: Rule, tolerance_bytes: u64) {
+pub(super) fn even(placement: &mut Placement, rule: Rule, tolerance_bytes: u64, may_copy: bool) {
     let search = Search { rule, gap_bytes: tolerance_bytes / 2, copies_max: 2 };
     swap_all(placement, Search { copies_max: 0, ..search });
-    if find(placement, Search { gap_bytes: tolerance_bytes, ..search }, &mut BTreeSet::new()).is_some() {
+    if may_copy
+        && find(placement, Search { gap_bytes: tolerance_bytes, ..search }, &mut BTreeSet::new()).is_some()
+    {
         swap_all(placement, search);
     }
 }

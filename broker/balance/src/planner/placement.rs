@@ -5,21 +5,22 @@ use std::collections::{BTreeSet, HashMap};
 use super::Room;
 
 #[derive(Debug, Clone, Copy)]
-pub struct Item {
+pub(super) struct Item {
     pub topic: usize,
     pub bytes: u64,
+    pub traffic: u64,
     pub pinned: bool,
 }
 
 /// Whether an item with these holders may go from the first broker to the second.
-pub type Rule<'a> = &'a dyn Fn(usize, &[usize], usize, usize) -> bool;
+pub(super) type Rule<'a> = &'a dyn Fn(usize, &[usize], usize, usize) -> bool;
 
 /// Orders a broker's items by size. Items of one size are shuffled, so that neighbours belong to different topics.
 type Key = (u64, u64, usize);
 
 /// Which brokers may receive what.
 #[derive(Clone, Copy)]
-pub struct Limits<'a> {
+pub(super) struct Limits<'a> {
     /// The brokers that stay.
     pub members: &'a [usize],
     /// By broker.
@@ -28,7 +29,7 @@ pub struct Limits<'a> {
     pub stored: &'a [Vec<usize>],
 }
 
-pub struct Placement<'a> {
+pub(super) struct Placement<'a> {
     pub items: &'a [Item],
     /// The brokers that may receive items.
     pub members: &'a [usize],
@@ -51,7 +52,7 @@ pub struct Placement<'a> {
 }
 
 impl<'a> Placement<'a> {
-    pub fn new(
+    pub(super) fn new(
         items: &'a [Item],
         Limits { members, rooms, stored }: Limits<'a>,
         original: &'a [Vec<usize>],
@@ -77,7 +78,7 @@ impl<'a> Placement<'a> {
         placement
     }
 
-    pub fn shift(&mut self, item: usize, from: usize, to: usize) {
+    pub(super) fn shift(&mut self, item: usize, from: usize, to: usize) {
         let key = self.key(item);
         assert!(self.movable[from].remove(&key), "item {item} is not movable from broker {from}");
         self.counts[from] -= 1;
@@ -104,17 +105,17 @@ impl<'a> Placement<'a> {
     }
 
     /// The movable items of a broker, the smallest first.
-    pub fn items_of(&self, broker: usize) -> impl Iterator<Item = usize> {
+    pub(super) fn items_of(&self, broker: usize) -> impl Iterator<Item = usize> {
         self.movable[broker].iter().map(|key| key.2)
     }
 
-    pub fn allows(&self, rule: Rule, item: usize, from: usize, to: usize) -> bool {
+    pub(super) fn allows(&self, rule: Rule, item: usize, from: usize, to: usize) -> bool {
         let holders = &self.holders[item];
         self.takes(item, to) && holders.contains(&from) && rule(item, holders, from, to)
     }
 
     /// Whether a broker lacks the item, and has room for it.
-    pub fn takes(&self, item: usize, to: usize) -> bool {
+    pub(super) fn takes(&self, item: usize, to: usize) -> bool {
         let fits = |bytes| self.rooms[to].after(self.incoming[to] + bytes) != Room::None;
         !self.holders[item].contains(&to) && self.room_needed(item, to).is_none_or(fits)
     }
@@ -124,22 +125,22 @@ impl<'a> Placement<'a> {
     }
 
     /// How a shift changes the number of copies: -1, 0 or 1.
-    pub fn cost(&self, item: usize, from: usize, to: usize) -> i64 {
+    pub(super) fn cost(&self, item: usize, from: usize, to: usize) -> i64 {
         i64::from(self.original[item].contains(&from)) - i64::from(self.original[item].contains(&to))
     }
 
     /// How many items of this item's topic a broker holds.
-    pub fn siblings(&self, item: usize, broker: usize) -> i64 {
+    pub(super) fn siblings(&self, item: usize, broker: usize) -> i64 {
         self.topic_counts.get(&(self.items[item].topic, broker)).copied().unwrap_or(0)
     }
 
     /// A score for how a shift affects the spread of the item's topic. Lower is better.
-    pub fn topic_skew(&self, item: usize, from: usize, to: usize) -> i64 {
+    pub(super) fn topic_skew(&self, item: usize, from: usize, to: usize) -> i64 {
         self.siblings(item, to) - self.siblings(item, from)
     }
 
     /// Items that may shift and are closest to `bytes` in size: up to `count` below it, and as many from it upwards.
-    pub fn nearest(&self, rule: Rule, from: usize, to: usize, bytes: u64, count: usize) -> Vec<usize> {
+    pub(super) fn nearest(&self, rule: Rule, from: usize, to: usize, bytes: u64, count: usize) -> Vec<usize> {
         // Among items of equal size, the sample starts at a different one after each shift. Otherwise
         // rejected items would fill it.
         let pivot = (bytes, shuffled(self.counts[from] + self.counts[to] * self.items.len()), 0);
@@ -149,7 +150,7 @@ impl<'a> Placement<'a> {
     }
 
     /// The brokers that may receive items, in ascending order of `load`.
-    pub fn ranked<K: Ord>(&self, load: impl Fn(usize) -> K) -> Vec<usize> {
+    pub(super) fn ranked<K: Ord>(&self, load: impl Fn(usize) -> K) -> Vec<usize> {
         let mut brokers = self.members.to_vec();
         brokers.sort_by_key(|broker| load(*broker));
         brokers

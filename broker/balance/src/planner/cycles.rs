@@ -10,7 +10,7 @@ use super::placement::{Placement, Rule};
 /// The cost of each edge, by source and destination. The last node is the pool.
 type Graph = Vec<Vec<Option<i64>>>;
 
-pub fn optimize(placement: &mut Placement, rule: Rule) {
+pub(super) fn optimize(placement: &mut Placement, rule: Rule) {
     // Building the graph reads every item, so one graph serves for as many cycles as it has.
     let mut improved = true;
     while improved {

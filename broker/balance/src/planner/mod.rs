@@ -4,23 +4,29 @@
 //! 1. A partition keeps its replication factor, and spans as many racks as it can.
 //! 2. Replica counts are as even as the racks allow, with the fewest copies ([`counts`], [`cycles`]).
 //! 3. Bytes are within a tolerance, which may take further copies ([`bytes`]).
-//! 4. Preferred leaders are as even as reordering the replicas can make them.
+//! 4. Traffic is within twice the tolerance, by leadership if possible ([`traffic`]).
+//! 5. Preferred leaders are as even as reordering the replicas can make them.
 //!
-//! Among equally good moves it takes those that spread each topic. It does not know the traffic.
+//! Among equally good moves it takes those that spread each topic. The [relief](relieve) of full disks is a plan of its own.
 
 mod bytes;
 mod counts;
 mod cycles;
 mod placement;
+mod relief;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
+mod traffic;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::admin::TopicPartition;
-use crate::bounds::BALANCE_TOLERANCE_BYTES_MIN;
+use serde::{Deserialize, Serialize};
+
+use crate::bounds::{PLANNING_PASSES_MAX, TOLERANCE_BYTES_MIN};
+use crate::{Racks, TopicPartition};
 use placement::{Item, Limits, Placement, Rule};
+pub use relief::{Excess, relieve};
 
 #[derive(Debug, Clone)]
 pub struct Broker {
@@ -59,16 +65,88 @@ pub struct Partition {
     pub replicas: Vec<i32>,
     /// The size of one replica.
     pub bytes: u64,
+    /// What clients write and read, in bytes per second.
+    pub traffic: u64,
     /// A pinned partition counts towards its brokers' load, but cannot be moved.
     pub pinned: bool,
 }
 
-/// The planner's input. `brokers` includes every broker that has a replica, and the number of brokers that
-/// stay is at least the highest replication factor.
+/// The planner's input. `brokers` includes every broker that has a replica.
 #[derive(Debug, Clone, Default)]
 pub struct Cluster {
     pub brokers: Vec<Broker>,
     pub partitions: Vec<Partition>,
+}
+
+impl Cluster {
+    pub fn racks(&self) -> Racks<'_> {
+        Racks::new(self.brokers.iter().map(|broker| (broker.id, broker.rack.as_deref(), !broker.leaving)))
+    }
+}
+
+/// What a plan evens out, unless a broker is leaving. Each level includes those before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Evening {
+    Racks,
+    /// Replicas and leaders. Bytes only decide which replicas move.
+    Counts,
+    /// Bytes and traffic too.
+    Load,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub struct Goals {
+    pub evening: Evening,
+    /// By how much of the mean two brokers' bytes may differ.
+    pub tolerance_percent: u32,
+}
+
+impl Goals {
+    pub const fn all(tolerance_percent: u32) -> Goals {
+        Goals { evening: Evening::Load, tolerance_percent }
+    }
+}
+
+/// Why a partition moves, the most urgent first. The names are stored in the topics' nodes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Reason {
+    Restore,
+    Drain,
+    Replicate,
+    Relief,
+    Rebalance,
+    Racks,
+    Fill,
+    Even,
+    Traffic,
+    Leaders,
+    /// A later version has started the move.
+    #[serde(other)]
+    Unknown,
+}
+
+impl Reason {
+    /// Whether an operator's command asks for the move.
+    pub fn is_ordered(self) -> bool {
+        matches!(self, Reason::Drain | Reason::Replicate | Reason::Rebalance)
+    }
+
+    pub fn describe(self) -> &'static str {
+        match self {
+            Reason::Restore => "restore a lost replica",
+            Reason::Drain => "decommission a broker",
+            Reason::Replicate => "raise the replication factor",
+            Reason::Relief => "relieve a full disk",
+            Reason::Rebalance => "carry out a rebalance",
+            Reason::Racks => "span more racks",
+            Reason::Fill => "fill a new broker",
+            Reason::Even => "even out replicas",
+            Reason::Traffic => "even out traffic",
+            Reason::Leaders => "even out leaders",
+            Reason::Unknown => "unknown",
+        }
+    }
 }
 
 /// A new replica list for a partition.
@@ -79,6 +157,7 @@ pub struct Move {
     pub to: Vec<i32>,
     /// The size of one replica.
     pub bytes: u64,
+    pub reason: Reason,
 }
 
 impl Move {
@@ -97,32 +176,58 @@ impl Move {
 }
 
 /// Plans the moves. If a broker is leaving, only its replicas move; otherwise any replica may. One for which no broker has room stays.
-///
-/// Two brokers' bytes may differ by `tolerance_percent` of the mean.
-pub fn plan(cluster: &Cluster, tolerance_percent: u32) -> Vec<Move> {
-    let model = Model::of(cluster, tolerance_percent);
+pub fn plan(cluster: &Cluster, goals: Goals) -> Vec<Move> {
+    let model = Model::of(cluster, goals);
     let mut replicas = model.place_replicas(&model.replicas);
     // Iterate to a fixed point, so that planning again gives an empty plan.
     let mut previous = model.replicas.clone();
-    while !model.is_draining && replicas != previous {
+    for _ in 0..PLANNING_PASSES_MAX {
+        if model.is_draining || replicas == previous {
+            break;
+        }
         previous = replicas;
         replicas = model.place_replicas(&previous);
     }
-    model.choose_leaders(&mut replicas);
-    let moves = cluster.partitions.iter().zip(replicas).map(|(partition, replicas)| Move {
-        topic_partition: partition.topic_partition.clone(),
-        from: partition.replicas.clone(),
-        to: replicas.iter().map(|broker| cluster.brokers[*broker].id).collect(),
-        bytes: partition.bytes,
+    let for_traffic = traffic::choose_leaders(&model, &mut replicas);
+    let reason = |item: usize| match (&model.replicas[item], &replicas[item]) {
+        _ if model.is_draining => Reason::Drain,
+        (old, new) if model.spread(new) > model.spread(old) => Reason::Racks,
+        _ if for_traffic.contains(&item) => Reason::Traffic,
+        (old, new) if new.iter().all(|broker| old.contains(broker)) => Reason::Leaders,
+        _ => Reason::Even,
+    };
+    model.moves(cluster, &replicas, reason)
+}
+
+/// Plans a decommission in which a partition gives up the replicas for which no broker remains. Only replicas of leaving
+/// brokers are removed.
+pub fn shrink(cluster: &Cluster, goals: Goals) -> Vec<Move> {
+    let is_leaving = |id: &i32| cluster.brokers.iter().any(|broker| broker.id == *id && broker.leaving);
+    let remaining = cluster.brokers.iter().filter(|broker| !broker.leaving).count().max(1);
+    let mut narrowed = cluster.clone();
+    for replicas in narrowed.partitions.iter_mut().map(|partition| &mut partition.replicas) {
+        while let Some(last) = replicas.iter().rposition(is_leaving).filter(|_| replicas.len() > remaining) {
+            replicas.remove(last);
+        }
+    }
+    let mut targets =
+        BTreeMap::from_iter(plan(&narrowed, goals).into_iter().map(|one| (one.topic_partition, one.to)));
+    let movable = cluster.partitions.iter().zip(narrowed.partitions).filter(|(before, _)| !before.pinned);
+    let moves = movable.map(|(before, after)| Move {
+        to: targets.remove(&after.topic_partition).unwrap_or(after.replicas),
+        topic_partition: after.topic_partition,
+        from: before.replicas.clone(),
+        bytes: before.bytes,
+        reason: Reason::Drain,
     });
-    moves.filter(|planned| planned.from != planned.to).collect()
+    moves.filter(|one| one.from != one.to).collect()
 }
 
 /// Plans the moves that give each partition which is not pinned at least `factor` replicas, as far as the brokers have room.
 /// Existing replicas stay.
 ///
 /// The missing replicas start on imaginary brokers, which are then decommissioned.
-pub fn raise(cluster: &Cluster, factor: usize, tolerance_percent: u32) -> Vec<Move> {
+pub fn raise(cluster: &Cluster, factor: usize, goals: Goals) -> Vec<Move> {
     let (mut padded, imaginary) = (cluster.clone(), i32::MIN..0);
     padded.brokers.extend(imaginary.clone().take(factor).map(|id| Broker {
         id,
@@ -134,10 +239,13 @@ pub fn raise(cluster: &Cluster, factor: usize, tolerance_percent: u32) -> Vec<Mo
         let missing = factor.saturating_sub(partition.replicas.len());
         partition.replicas.extend(imaginary.clone().take(missing));
     }
-    let mut moves = plan(&padded, tolerance_percent);
-    for replicas in moves.iter_mut().flat_map(|planned| [&mut planned.from, &mut planned.to]) {
-        replicas.retain(|id| !imaginary.contains(id));
+    let mut moves = plan(&padded, goals);
+    for planned in &mut moves {
+        planned.from.retain(|id| !imaginary.contains(id));
+        planned.to.retain(|id| !imaginary.contains(id));
+        planned.reason = Reason::Replicate;
     }
+    moves.retain(|planned| planned.from != planned.to);
     moves
 }
 
@@ -153,10 +261,11 @@ struct Model {
     /// The replicas of each partition.
     replicas: Vec<Vec<usize>>,
     tolerance_bytes: u64,
+    goals: Goals,
 }
 
 impl Model {
-    fn of(cluster: &Cluster, tolerance_percent: u32) -> Model {
+    fn of(cluster: &Cluster, goals: Goals) -> Model {
         let Cluster { brokers, partitions } = cluster;
         let indexes: BTreeMap<i32, usize> = brokers.iter().map(|broker| broker.id).zip(0..).collect();
         let rack = |(index, broker): (usize, &Broker)| {
@@ -167,7 +276,7 @@ impl Model {
         };
         let members: Vec<usize> = (0..brokers.len()).filter(|index| !brokers[*index].leaving).collect();
         let total: u64 = partitions.iter().map(|one| one.bytes * one.replicas.len() as u64).sum();
-        let tolerance = total / members.len().max(1) as u64 / 100 * u64::from(tolerance_percent);
+        let tolerance = total / members.len().max(1) as u64 / 100 * u64::from(goals.tolerance_percent);
         let replicas = |one: &Partition| one.replicas.iter().map(|id| indexes[id]).collect();
         Model {
             racks: brokers.iter().enumerate().map(rack).collect(),
@@ -176,8 +285,36 @@ impl Model {
             members,
             items: items(partitions),
             replicas: partitions.iter().map(replicas).collect(),
-            tolerance_bytes: tolerance.max(BALANCE_TOLERANCE_BYTES_MIN),
+            tolerance_bytes: tolerance.max(TOLERANCE_BYTES_MIN),
+            goals,
         }
+    }
+
+    fn moves(
+        &self,
+        cluster: &Cluster,
+        replicas: &[Vec<usize>],
+        reason: impl Fn(usize) -> Reason,
+    ) -> Vec<Move> {
+        let changed = (0..replicas.len()).filter(|item| replicas[*item] != self.replicas[*item]);
+        let planned = |item: usize| Move {
+            topic_partition: cluster.partitions[item].topic_partition.clone(),
+            from: cluster.partitions[item].replicas.clone(),
+            to: replicas[item].iter().map(|broker| cluster.brokers[*broker].id).collect(),
+            bytes: cluster.partitions[item].bytes,
+            reason: reason(item),
+        };
+        changed.map(planned).collect()
+    }
+
+    fn placement<'a>(&'a self, original: &'a [Vec<usize>], holders: &[Vec<usize>]) -> Placement<'a> {
+        let limits = Limits { members: &self.members, rooms: &self.rooms, stored: &self.replicas };
+        Placement::new(&self.items, limits, original, holders)
+    }
+
+    /// Whether the plan touches only the partitions that have to move.
+    fn is_repair(&self) -> bool {
+        self.is_draining || self.goals.evening == Evening::Racks
     }
 
     /// The number of racks of `brokers`, with `from` replaced by `to`.
@@ -193,8 +330,7 @@ impl Model {
     }
 
     fn place_replicas(&self, original: &[Vec<usize>]) -> Vec<Vec<usize>> {
-        let limits = Limits { members: &self.members, rooms: &self.rooms, stored: &self.replicas };
-        let mut placement = Placement::new(&self.items, limits, original, original);
+        let mut placement = self.placement(original, original);
         match self.is_draining {
             true => self.drain(&mut placement),
             false => self.repair_racks(&mut placement),
@@ -205,12 +341,12 @@ impl Model {
         };
         let required: Vec<usize> = original.iter().zip(&placement.holders).map(required).collect();
         let rule: Rule = &|item, holders, from, to| {
-            !(self.is_draining && original[item].contains(&from))
+            !(self.is_repair() && self.replicas[item].contains(&from))
                 && self.spread_after(holders, from, to) >= required[item]
         };
         counts::even(&mut placement, rule, self.tolerance_bytes);
         cycles::optimize(&mut placement, rule);
-        bytes::even(&mut placement, rule, self.tolerance_bytes);
+        bytes::even(&mut placement, rule, self.tolerance_bytes, self.goals.evening == Evening::Load);
         // The shifts may have made room for a replica that had none.
         self.drain(&mut placement);
         original.iter().zip(&placement.holders).map(|(old, new)| in_original_order(old, new)).collect()
@@ -268,9 +404,11 @@ impl Model {
     }
 
     /// Puts each partition's preferred leader first. This is also a placement problem: one item, the
-    /// leadership, goes on one of the replicas.
-    fn choose_leaders(&self, replicas: &mut [Vec<usize>]) {
-        let items: Vec<Item> = self.items.iter().map(|item| Item { bytes: 0, ..*item }).collect();
+    /// leadership, goes on one of the replicas. Partitions whose traffic is at least `kept_from` keep theirs.
+    fn count_leaders(&self, replicas: &mut [Vec<usize>], kept_from: u64) {
+        let leadership =
+            |item: &Item| Item { bytes: 0, pinned: item.pinned || item.traffic >= kept_from, ..*item };
+        let items: Vec<Item> = self.items.iter().map(leadership).collect();
         let leaders: Vec<Vec<usize>> =
             replicas.iter().map(|all| all.iter().copied().take(1).collect()).collect();
         // A partition that is reassigned anyway changes its leader at no cost.
@@ -282,7 +420,7 @@ impl Model {
         let limits = Limits { members: &self.members, rooms: &self.rooms, stored: &stored };
         let mut placement = Placement::new(&items, limits, &original, &leaders);
         let rule: Rule = &|item, _, _, to| {
-            replicas[item].contains(&to) && (!self.is_draining || original[item].is_empty())
+            replicas[item].contains(&to) && (!self.is_repair() || original[item].is_empty())
         };
         counts::even(&mut placement, rule, self.tolerance_bytes);
         cycles::optimize(&mut placement, rule);
@@ -298,7 +436,12 @@ fn items(partitions: &[Partition]) -> Vec<Item> {
     for partition in partitions {
         let next = topics.len();
         let topic = *topics.entry(&partition.topic_partition.topic).or_insert(next);
-        items.push(Item { topic, bytes: partition.bytes, pinned: partition.pinned });
+        items.push(Item {
+            topic,
+            bytes: partition.bytes,
+            traffic: partition.traffic,
+            pinned: partition.pinned,
+        });
     }
     items
 }

@@ -1,0 +1,112 @@
+//! Counts one shard's requests and bytes by client, and only while someone is looking.
+//!
+//! Invariant: its memory is bounded for any number of client ids. A client that stays among the busiest keeps its exact counts.
+
+use std::cell::{Cell, RefCell};
+use std::cmp::Reverse;
+
+use foldhash::HashMap;
+use thalweg_balance::message::ClientRow;
+
+use crate::bounds::CLIENTS_METERED_MAX;
+
+/// The client id under which all requests of other brokers are counted.
+const BROKERS: &str = "(other brokers)";
+
+#[derive(Default)]
+pub struct ClientMeter {
+    is_on: Cell<bool>,
+    table: RefCell<Table>,
+}
+
+#[derive(Default)]
+struct Table {
+    /// By principal and client id.
+    rows: HashMap<String, HashMap<String, ClientRow>>,
+    count: usize,
+    evicted: ClientRow,
+}
+
+impl ClientMeter {
+    #[inline]
+    pub fn is_on(&self) -> bool {
+        self.is_on.get()
+    }
+
+    /// Counts a request if `request_bytes` is not 0. Call it only while the meter [is on](Self::is_on), with a client id of bounded length.
+    pub fn count(&self, principal: &str, client_id: &str, request_bytes: usize, response_bytes: usize) {
+        let is_broker = client_id
+            .strip_prefix("broker-")
+            .is_some_and(|rest| rest.starts_with(|c: char| c.is_ascii_digit()));
+        let client_id = if is_broker { BROKERS } else { client_id };
+        let (requests, request_bytes, response_bytes) =
+            (u64::from(request_bytes > 0), request_bytes as u64, response_bytes as u64);
+        let more = ClientRow { requests, request_bytes, response_bytes, ..ClientRow::default() };
+        let mut table = self.table.borrow_mut();
+        match table.rows.get_mut(principal).and_then(|rows| rows.get_mut(client_id)) {
+            Some(row) => row.add(&more),
+            None => table.insert(ClientRow {
+                principal: principal.to_owned(),
+                client_id: Some(client_id.to_owned()),
+                ..more
+            }),
+        }
+    }
+
+    pub(crate) fn begin(&self) {
+        self.table.take();
+        self.is_on.set(true);
+    }
+
+    /// The counts since [`begin`](Self::begin).
+    pub(crate) fn end(&self) -> Vec<ClientRow> {
+        self.is_on.set(false);
+        let mut table = self.table.take();
+        let mut rows = table.take_rows();
+        rows.extend(Some(table.evicted).filter(|evicted| evicted.weight() > 0));
+        rows
+    }
+}
+
+impl Table {
+    fn insert(&mut self, row: ClientRow) {
+        if self.count == CLIENTS_METERED_MAX {
+            let mut rows = self.take_rows();
+            rows.sort_by_key(|row| Reverse(row.weight()));
+            rows.drain(CLIENTS_METERED_MAX / 2..).for_each(|row| self.evicted.add(&row));
+            rows.into_iter().for_each(|row| self.insert(row));
+        }
+        self.count += 1;
+        self.rows
+            .entry(row.principal.clone())
+            .or_default()
+            .insert(row.client_id.clone().unwrap_or_default(), row);
+    }
+
+    fn take_rows(&mut self) -> Vec<ClientRow> {
+        self.count = 0;
+        self.rows.drain().flat_map(|(_, rows)| rows.into_values()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_number_of_client_ids_takes_bounded_memory_and_loses_neither_the_busiest_nor_a_byte() {
+        let meter = ClientMeter::default();
+        meter.begin();
+        for number in 0..100_000 {
+            meter.count("User:a", "steady", 100, 0);
+            meter.count(&format!("User:{}", number % 7), &number.to_string(), 100, 1);
+        }
+        let rows = meter.end();
+        assert!(rows.len() <= CLIENTS_METERED_MAX + 1 && !meter.is_on());
+        assert_eq!(
+            rows.iter().find(|row| row.client_id.as_deref() == Some("steady")).unwrap().requests,
+            100_000
+        );
+        assert_eq!(rows.iter().map(|row| row.request_bytes + row.response_bytes).sum::<u64>(), 20_100_000);
+    }
+}
