@@ -19,7 +19,23 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $value }} brokers that have replicas are down"
-          description: "Any broker's status page names them. Start them, or move their replicas with `thalweg decommission`."
+          description: "Any broker's status page names them. `thalweg balancer` says whether and when their replicas are restored elsewhere."
+
+      - alert: ThalwegBalancerBlocked
+        expr: max by (job) (thalweg_balancer_blocked) > 0
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: "The cluster cannot heal itself"
+          description: "`thalweg balancer` names the partitions and the fix."
+
+      - alert: ThalwegBalancerPaused
+        expr: max by (job) (thalweg_balancer_paused) > 0
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: "The balancer is paused, so nothing heals"
+          description: "Run `thalweg balancer resume`."
 
       - alert: ThalwegAbsent
         expr: absent(up{job="thalweg"})

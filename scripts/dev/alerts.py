@@ -61,6 +61,8 @@ COMPACTED, GROUP_LAG = "thalweg_etcd_compacted_revision", "thalweg_group_lag_rec
 CASES = {
     "Down": gauge("page", "up", 0, 1),
     "BrokerMissing": gauge("page", "thalweg_brokers_down"),
+    "BalancerBlocked": gauge("ticket", "thalweg_balancer_blocked"),
+    "BalancerPaused": gauge("ticket", "thalweg_balancer_paused"),
     "Absent": Case("page", {"up": "1x10 stale"}, {}),
     "NoController": gauge("page", "thalweg_ready", 0, 1, **NO_CONTROLLER),
     "NotReady": gauge("page", "thalweg_ready", 0, 1),
