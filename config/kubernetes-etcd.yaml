@@ -254,6 +254,11 @@ spec:
       app.kubernetes.io/name: thalweg
 ---
 apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: thalweg
+---
+apiVersion: v1
 kind: ConfigMap
 metadata:
   name: thalweg-login
@@ -324,6 +329,7 @@ spec:
               podAffinityTerm:
                 topologyKey: kubernetes.io/hostname
                 labelSelector: {matchLabels: {app.kubernetes.io/name: thalweg}}
+      serviceAccountName: thalweg
       automountServiceAccountToken: false
       # Covers the preStop hook and the controlled shutdown.
       terminationGracePeriodSeconds: 1800

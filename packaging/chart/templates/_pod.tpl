@@ -48,6 +48,8 @@ topologySpreadConstraints:
   - topologyKey: topology.kubernetes.io/zone
     maxSkew: 1
     whenUnsatisfiable: DoNotSchedule
+    # Otherwise a zone whose nodes are lost would keep a pod that restarts in another zone from being scheduled.
+    nodeTaintsPolicy: Honor
     labelSelector: {matchLabels: {app.kubernetes.io/name: {{ .name }}}}
 {{- end }}
 {{- end }}

@@ -2,6 +2,11 @@
 {{- $racks := include "thalweg.rackSource" . -}}
 {{- $isScram := eq .Values.logins.method "scram" -}}
 apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: {{ $name }}
+---
+apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $name }}-login
@@ -63,11 +68,12 @@ spec:
     spec:
       {{- include "thalweg.pod" (dict "root" . "values" .Values "seccompProfile" .Values.seccompProfile) | nindent 6 }}
       {{- include "thalweg.spread" (dict "root" . "name" $name) | nindent 6 }}
+      {{- /* Also without racks: a template that has named an account keeps it when the field is removed. */}}
+      serviceAccountName: {{ $name }}
       automountServiceAccountToken: false
       # Covers the preStop hook and the controlled shutdown.
       terminationGracePeriodSeconds: {{ int .Values.terminationGracePeriodSeconds }}
       {{- if eq $racks "node" }}
-      serviceAccountName: {{ $name }}
       initContainers:
         {{- include "thalweg.tools" (dict "root" . "programs" (list "busybox")) | nindent 8 }}
         - name: zone

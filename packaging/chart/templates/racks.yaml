@@ -1,11 +1,5 @@
 {{- if eq (include "thalweg.rackSource" .) "node" -}}
 {{- $role := printf "thalweg:%s:%s" .Release.Namespace .Release.Name -}}
-apiVersion: v1
-kind: ServiceAccount
-metadata:
-  name: {{ .Release.Name }}
-automountServiceAccountToken: false
----
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
