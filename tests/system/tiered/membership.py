@@ -53,7 +53,7 @@ def replicate(stage: Stage, cluster: RoutedCluster) -> None:
     slow.start()
     cluster.await_view("a copy has begun", DEADLINE_S, lambda found: len(found.partitions[0].replicas) == 3, topic="plain")
     slow.kill()
-    tool(cluster, "replicate", "An earlier run has not finished")
+    tool(cluster, "replicate", "The controller is carrying out an earlier run")
     advice = tool(cluster, "replicate --execute", "Every partition has at least 3 replicas")
     expect("default.replication.factor" not in advice and "min.insync" not in advice, f"the defaults need a change: {advice}")
     view = cluster.await_view("all partitions have three replicas", DEADLINE_S, lambda found: all(
