@@ -63,6 +63,14 @@ class Maintained(OperatedCluster):
         self.await_all(what, lambda _view: met(self.throttles()))
 
 
+def forget_traffic(cluster: Maintained) -> None:
+    """The planner prefers even traffic to even counts, and the controller remembers a burst for a share of the settling time."""
+    cluster.tool("configs --alter --broker-defaults --add-config balancer.settle.ms=1000")
+    cluster.await_all("the controller has measured the archive, and sees no traffic", lambda _view: all(
+        one["bytes"] and not one["traffic"] for one in cluster.balancer()["brokers"]))
+    cluster.tool("configs --alter --broker-defaults --delete-config balancer.settle.ms")
+
+
 def prepare(cluster: Maintained) -> None:
     cluster.store.serve()
     for number in (1, 2, 3):
@@ -72,6 +80,8 @@ def prepare(cluster: Maintained) -> None:
     cluster.await_all("the topics exist", lambda view: len(view.partitions) == 2 * PARTITIONS and is_settled({1, 2, 3})(view))
     cluster.run(f"kafka-producer-perf-test.sh --topic {ARCHIVE} --num-records {PARTITIONS * 25} --record-size 50000 "
                 "--throughput -1 --producer-props bootstrap.servers=$BOOTSTRAP linger.ms=0")
+    if cluster.takes_orders:
+        forget_traffic(cluster)
     cluster.tool(f"configs --alter --topic {ARCHIVE} --add-config leader.replication.throttled.replicas=0:1")
     cluster.tool(f"configs --alter --broker 2 --add-config {OPERATOR_RATE}")
 
@@ -126,7 +136,7 @@ def add_broker(cluster: Maintained) -> None:
         cluster.run(execute, "The rebalance is complete")
     else:
         expect("the moves of a killed run stay throttled", len(cluster.throttles()) > len(throttles), cluster.throttles())
-        cluster.run(execute, "An earlier run has started")
+        cluster.run(execute, "An earlier run or the balancer has started")
     cluster.await_all("the four brokers are even", is_even({1, 2, 3, 4}))
     cluster.run(show, "No moves are needed")
     cluster.say("a fourth broker has its share, after a rebalance that was killed and resumed")

@@ -96,10 +96,11 @@ class OperatedCluster(Cluster[Broker]):
     def under_load(self, topic: str) -> Iterator[Callable[[], None]]:
         """Produces during the block, and then expects each acknowledged record exactly once.
 
-        It yields a function that waits until more records are acknowledged.
+        The rate is too low for the planner to place leaders by their traffic. It yields a function that waits until more records
+        are acknowledged.
         """
         ledger = self.home / "ledger"
-        load = Load(self.bootstrap, self.home / "load.log", "--topic", topic, "--rate", "300/s", "--record-size", "200B",
+        load = Load(self.bootstrap, self.home / "load.log", "--topic", topic, "--rate", "200/s", "--record-size", "200B",
                     "--warmup", "0s", "--duration", "3600s", "--drain", "60s", "--idempotent", "--verify", "--ledger", ledger)
 
         def acknowledged() -> int:
