@@ -35,12 +35,13 @@ class IdleCluster(Cluster[Broker]):
 
 
 @contextmanager
-def on_store(home: Path, store: Store) -> Iterator[IdleCluster]:
-    settings = {**connection(store), "num.shards": 1, "auto.leader.rebalance.enable": "false"}
-    brokers = [Broker(home, number, "thalweg", free_port(), settings) for number in range(1, BROKERS + 1)]
+def on_store(home: Path, store: Store, more: dict[str, object] | None = None, spares: int = 0) -> Iterator[IdleCluster]:
+    """The spare brokers come last, and are not started."""
+    settings = {**connection(store), "num.shards": 1, "auto.leader.rebalance.enable": "false", **(more or {})}
+    brokers = [Broker(home, number, "thalweg", free_port(), settings) for number in range(1, BROKERS + spares + 1)]
     try:
         store.serve()
-        for broker in brokers:
+        for broker in brokers[:BROKERS]:
             broker.start()
         yield IdleCluster(home, brokers, members(store))
     finally:
