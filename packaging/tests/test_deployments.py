@@ -8,6 +8,7 @@ import socket
 import ssl
 import subprocess
 import sys
+import tarfile
 import unittest
 from pathlib import Path
 from types import SimpleNamespace
@@ -15,7 +16,7 @@ from types import SimpleNamespace
 import bridge
 import yaml
 from case import REPOSITORY, ImageCase, answers, compose_services, kcat
-from container import Options, new_directory
+from container import Options, image, new_directory
 
 COMPOSE = REPOSITORY / "config/compose.yaml"
 KUBERNETES = REPOSITORY / "config/kubernetes.yaml"
@@ -28,7 +29,7 @@ API_VERSIONS = bytes.fromhex("0000000a" "0012" "0000" "00000001" "ffff")
 
 
 def expanded(text, environment):
-    return re.sub(r"\$\((\w+)\)", lambda match: environment[match[1]], text)
+    return re.sub(r"\$\((\w+)\)", lambda match: environment.get(match[1], match[0]), text)
 
 
 class Schemas(unittest.TestCase):
@@ -54,7 +55,7 @@ class Schemas(unittest.TestCase):
     def test_all_name_this_version_of_the_image(self):
         version = re.fullmatch("thalweg-(.*)-image-.*", Path(os.environ["PACKAGE_TEST_IMAGE"]).name)[1]
         for path in (COMPOSE_ETCD, COMPOSE_KRAFT, COMPOSE, KUBERNETES_ETCD, KUBERNETES_KRAFT, KUBERNETES):
-            self.assertEqual(re.findall("image: thalweg:(.*)", path.read_text()), [version])
+            self.assertEqual(set(re.findall("image: thalweg:(.*)", path.read_text())), {version})
 
     def test_etcd_has_the_tested_version_and_compacts(self):
         (version,) = re.findall(r"etcd/server/v3 (\S+)", (REPOSITORY / "scripts/lib/etcd/go.mod").read_text())
@@ -147,7 +148,7 @@ class Kubernetes(Cluster):
         """Where the pods of a set mount their Secret, and a directory with its files as the kubelet writes them."""
         stateful_set, container = self.stateful_set(set_name)
         pod = stateful_set["template"]["spec"]
-        (volume,) = pod["volumes"]
+        (volume,) = (volume for volume in pod["volumes"] if "secret" in volume)
         (path,) = (mount["mountPath"] for mount in container["volumeMounts"] if mount["name"] == volume["name"])
         directory = new_directory()
         for source in (self.home / volume["secret"]["secretName"]).iterdir():
@@ -259,9 +260,17 @@ class KubernetesWithEtcd(Kubernetes):
         # For check_logins: a peer must connect from the address of a name in its certificate.
         bridge.add_name("thalweg", bridge.GATEWAY)
         path, directory = self.secret("thalweg-etcd")
+        programs = subprocess.check_output([REPOSITORY / "scripts/install-etcd"], text=True).strip()
+        # The start script runs in the image's BusyBox, with this machine's etcd.
+        tools = new_directory()
+        with tarfile.open(image()[1]) as layer:
+            layer.extract("usr/bin/busybox", tools)
+        _, *words = self.etcd["command"] + self.etcd["args"]
         for name, environment in self.members.items():
-            command = [expanded(word, environment).replace(path, str(directory)) for word in self.etcd["command"]]
-            self.start_etcd(name, command, environment, self.etcd["volumeMounts"][0]["mountPath"])
+            command = [expanded(word, environment).replace(path, str(directory)) for word in words]
+            variables = {key: value.replace(path, str(directory)) for key, value in environment.items()}
+            variables |= {"VOLUME": str(new_directory()), "PATH": f"{programs}:{os.environ['PATH']}"}
+            self.spawn_on(name, [tools / "usr/bin/busybox", *command], variables)
 
     def check_logins(self):
         super().check_logins()
