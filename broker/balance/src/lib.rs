@@ -17,6 +17,7 @@ pub mod message;
 mod partition;
 pub mod planner;
 mod racks;
+mod reason;
 pub mod stop;
 
 pub use disks::{Disk, Disks};

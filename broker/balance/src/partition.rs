@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::bounds::PARTITIONS_NAMED_MAX;
-use crate::planner::Reason;
+use crate::reason::Reason;
 
 /// A partition of a topic. Shown as Kafka shows it, `topic-partition`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -57,6 +57,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
     ("Cluster and ZooKeeper", &["auto.leader.", "cluster.", "leader.imbalance.", "zookeeper."]),
     ("etcd", &["etcd."]),
     ("Replication", &["follower.", "leader.replication.", "min.insync.", "num.replica.fetchers", "replica.", "unclean."]),
+    ("Balancer", &["balancer."]),
     ("Quotas", &["controller.quota.", "quota."]),
     ("Metrics", &["metrics."]),
     ("TLS", &["ssl.", "tls."]),

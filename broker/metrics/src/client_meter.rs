@@ -10,9 +10,6 @@ use thalweg_balance::message::ClientRow;
 
 use crate::bounds::CLIENTS_METERED_MAX;
 
-/// The client id under which all requests of other brokers are counted.
-const BROKERS: &str = "(other brokers)";
-
 #[derive(Default)]
 pub struct ClientMeter {
     is_on: Cell<bool>,
@@ -38,7 +35,7 @@ impl ClientMeter {
         let is_broker = client_id
             .strip_prefix("broker-")
             .is_some_and(|rest| rest.starts_with(|c: char| c.is_ascii_digit()));
-        let client_id = if is_broker { BROKERS } else { client_id };
+        let client_id = if is_broker { ClientRow::BROKERS } else { client_id };
         let (requests, request_bytes, response_bytes) =
             (u64::from(request_bytes > 0), request_bytes as u64, response_bytes as u64);
         let more = ClientRow { requests, request_bytes, response_bytes, ..ClientRow::default() };

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use thalweg_engine_core::disk::Pulse;
+use thalweg_engine_core::volume::Volume;
 use thalweg_etcd::Health;
 use thalweg_lifecycle::NotReady;
 use thalweg_statistics::Counters;
@@ -59,8 +60,11 @@ impl ShardMetrics {
         shards.iter().for_each(|shard| drop(shard.reserved.set(reserved.clone())));
     }
 
-    pub(crate) fn reserved_bytes(&self, dir: &Path) -> u64 {
-        self.reserved.get().into_iter().flatten().find(|(path, _)| path == dir).map_or(0, |(_, bytes)| *bytes)
+    /// The free and the total bytes of a volume's file system, without its reserve.
+    pub(crate) fn space_of(&self, volume: &Volume) -> Option<(u64, u64)> {
+        let (free, total) = volume.disk_space.space()?;
+        let reserved = self.reserved.get().into_iter().flatten().find(|(path, _)| path == volume.dir());
+        Some((free, total.saturating_sub(reserved.map_or(0, |(_, bytes)| *bytes)).max(free)))
     }
 
     /// Sets whether the broker serves clients; false begins its shutdown. Called on shard 0.

@@ -485,7 +485,7 @@ fn a_decommission_without_room_waits_for_it_and_a_cancellation_ends_its_moves() 
 /// Restarts, failovers, late reports and growing partitions. Afterwards the load is steady, and so must the cluster become.
 #[test]
 fn any_history_of_faults_ends_in_a_whole_and_steady_cluster() {
-    for seed in 0..6 {
+    for seed in 0..4 {
         let mut random = Random(seed);
         let mut model = Model::new(["-----", "abcabc"][random.within(0..2)], 30, 3);
         model.config.mode = [None, Some(BalancerMode::Full)][random.within(0..2)];

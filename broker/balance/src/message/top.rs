@@ -71,6 +71,9 @@ impl Lag {
 }
 
 impl ClientRow {
+    /// The client id under which all requests of other brokers are counted. It ranks last, because replication follows the clients' load.
+    pub const BROKERS: &str = "(other brokers)";
+
     /// Bytes count, and so do requests, each as much as it costs a broker about.
     pub fn weight(&self) -> u64 {
         self.request_bytes
@@ -103,7 +106,8 @@ impl Top {
                 .or_insert(row);
         }
         self.clients = clients.into_values().collect();
-        self.clients.sort_by_key(|row| Reverse(row.weight()));
+        self.clients
+            .sort_by_key(|row| (row.client_id.as_deref() == Some(ClientRow::BROKERS), Reverse(row.weight())));
         self.partitions.sort_by_key(|row| Reverse(row.produced_bytes.saturating_add(row.consumed_bytes)));
         // A group without members falls ever further behind, and must not hide those that run.
         self.groups.sort_by_key(|row| {
@@ -134,6 +138,7 @@ mod tests {
             ..ClientRow::default()
         };
         let mut top = Top { clients: vec![client("a", 5), client("b", 7), client("a", 5)], ..Top::default() };
+        top.clients.push(client(ClientRow::BROKERS, 20));
         top.rank(1);
         assert_eq!(top.clients, [client("a", 10)]);
     }

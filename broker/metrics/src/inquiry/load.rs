@@ -52,12 +52,9 @@ async fn of_shard(there: Rc<Inquiries>) -> Part {
     let disk = |dir: &PathBuf| {
         let volume =
             volumes.iter().find(|volume| volume.dir() == dir).filter(|volume| volume.failure().is_none());
-        let space = volume.and_then(|volume| volume.disk_space.space());
         Disk {
             path: dir.display().to_string(),
-            space: space.map(|(free, total)| {
-                (free, total.saturating_sub(there.broker.metrics.reserved_bytes(dir)).max(free))
-            }),
+            space: volume.and_then(|volume| there.broker.metrics.space_of(volume)),
             is_offline: volume.is_none(),
             is_cordoned: image.config.is_cordoned(dir),
             is_full: volume.is_some_and(|volume| volume.disk_space.check().is_err()),

@@ -124,7 +124,7 @@ fn directories(sampler: &Sampler) -> Vec<Directory> {
         failure: volume.failure().map(|failure| failure.to_string()),
         write_latency: volume.disk_space.write_latency.read(),
         delays: volume.disk_space.delays().totals(),
-        space: volume.disk_space.space(),
+        space: sampler.metrics.space_of(volume),
         is_full: volume.disk_space.check().is_err(),
     };
     sampler.shard.storage.volumes().iter().map(directory).collect()

@@ -336,7 +336,7 @@ impl MockController {
         let mock = Rc::clone(&controller);
         listen(io, 7, async move |header, request| {
             let mut body = BytesMut::new();
-            if header.request_api_key == ApiKey::Metadata as i16 {
+            if [ApiKey::Metadata as i16, ApiKey::DescribeCluster as i16].contains(&header.request_api_key) {
                 return None;
             }
             if header.request_api_key == ApiKey::ListPartitionReassignments as i16 {

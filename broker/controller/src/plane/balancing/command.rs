@@ -42,11 +42,10 @@ impl Term {
                     Ok(())
                 })
                 .await?;
-                tracing::info!(
-                    event = "balancer_paused",
-                    "The balancer is {}.",
-                    if is_paused { "paused" } else { "resumed" }
-                );
+                match is_paused {
+                    true => tracing::info!(event = "balancer_paused", "The balancer is paused."),
+                    false => tracing::info!(event = "balancer_resumed", "The balancer is resumed."),
+                }
                 message::encode(&())
             }
             Command::Order(order) => {

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use thalweg_balance::balancer::{BrokerState, Decision, Observation, Report};
+use thalweg_balance::PartitionList;
+use thalweg_balance::balancer::{Decision, Observation, Report};
 use thalweg_balance::message::{Phase, Status};
 use thalweg_balance::planner::Move;
 use thalweg_metadata::Election;
@@ -176,12 +177,12 @@ impl Term {
 fn log_started(started: &[Move]) {
     for some in started.chunk_by(|one, next| one.reason == next.reason) {
         let (first, bytes) = (&some[0], some.iter().map(Move::bytes_to_copy).sum::<u64>());
+        let partitions = PartitionList::from_iter(some.iter().map(|one| &one.topic_partition));
+        let goal = first.reason.describe();
         tracing::info!(
             event = "balancer_moves_started",
-            "The balancer moves {} and {} more, which copies {bytes} bytes, to {}.",
-            first.topic_partition,
-            some.len() - 1,
-            first.reason.describe()
+            bytes,
+            "To {goal}, the balancer reassigns {partitions}."
         );
     }
 }
