@@ -14,6 +14,7 @@ pub mod bounds;
 mod disks;
 mod intent;
 pub mod message;
+mod note;
 mod partition;
 pub mod planner;
 mod racks;

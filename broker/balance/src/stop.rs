@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::bounds::{CALLER_BYTES_MAX, MAINTENANCE_MAX, PERMIT_DURATION};
-use crate::message::Note;
+use crate::note::Note;
 use crate::{Intent, PartitionList, PartitionState, Permit, TopicPartition};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

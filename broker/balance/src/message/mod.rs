@@ -11,9 +11,10 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 pub use load::{Load, LogLoad, Pace};
-pub use status::{BrokerStatus, MoveStatus, Note, Pending, Phase, Status};
+pub use status::{BrokerStatus, MoveStatus, Pending, Phase, Status};
 pub use top::{BrokerRow, ClientRow, GroupRow, Lag, PartitionRow, Top};
 
+pub use crate::note::Note;
 use crate::stop::StopRequest;
 use crate::{Order, TopicPartition};
 

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::note::Note;
 use crate::planner::Reason;
-use crate::{Disks, Order, PartitionList, TopicPartition};
+use crate::{Disks, Order, TopicPartition};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
@@ -73,24 +74,6 @@ pub struct MoveStatus {
 pub struct Pending {
     pub moves: usize,
     pub bytes: u64,
-}
-
-/// A finding. Its text names no topic, so that a reader who may not see those gets it too.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Note {
-    pub text: String,
-    pub partitions: PartitionList,
-    /// It explains [`Phase::Blocked`].
-    pub needs_operator: bool,
-}
-
-impl std::fmt::Display for Note {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self.partitions.is_empty() {
-            true => f.write_str(&self.text),
-            false => write!(f, "{} Partitions: {}.", self.text, self.partitions),
-        }
-    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -224,6 +224,8 @@ impl MockLeader {
                 let broker = |id: &i32| MetadataResponseBroker::default().with_node_id((*id).into());
                 let brokers = mock.live_brokers.borrow().iter().map(broker).collect();
                 MetadataResponse::default().with_brokers(brokers).encode(&mut body, version).unwrap();
+            } else if header.request_api_key == ApiKey::DescribeCluster as i16 {
+                return None;
             } else {
                 let request = ListOffsetsRequest::decode(&mut request, version).unwrap();
                 mock.list_offsets(&request).encode(&mut body, version).unwrap();

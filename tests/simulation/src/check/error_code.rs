@@ -119,6 +119,7 @@ fn codes(key: i16, version: i16, response: Bytes) -> Vec<i16> {
         46 => of::<kafka::ListPartitionReassignmentsResponse>,
         47 => of::<kafka::OffsetDeleteResponse>,
         56 => of_control::<control::AlterPartitionResponse>,
+        60 => of::<kafka::DescribeClusterResponse>,
         61 => of::<kafka::DescribeProducersResponse>,
         65 => of::<kafka::DescribeTransactionsResponse>,
         66 => of::<kafka::ListTransactionsResponse>,
