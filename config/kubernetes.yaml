@@ -65,6 +65,8 @@ spec:
   # A rolling update ignores the disruption budget, and would stop a pod while another is down. docs/install.md has the steps of an update.
   updateStrategy:
     type: OnDelete
+    # Without this, kubectl cannot apply the change to a set that has rolling updates.
+    rollingUpdate: null
   minReadySeconds: 10
   selector:
     matchLabels:
