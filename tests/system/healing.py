@@ -182,7 +182,7 @@ def busy_client(leader: Broker, topic: str) -> Iterator[None]:
             yield
         finally:
             is_over.set()
-        producer.result()
+            producer.result()
 
 
 def commit_first_offset(cluster: OperatedCluster, group: str, topic: str) -> None:
