@@ -150,6 +150,7 @@ def grow(cluster: OperatedCluster) -> None:
     expect("the pause has cancelled the moves, rather than let them end",
            all(view.partitions[one["name"]["partition"]].replicas == set(one["from"]) for one in moves), f"{view} after {moves}")
     cluster.await_all("no move is in progress", is_replicated(ALL))
+    await_balancer(cluster, "the cancelled moves have left the status", lambda status: not status["moves"])
     configure(cluster, f"balancer.max.bytes.per.second={8 << 20}")
     expect_no_move(cluster, "a paused balancer moves nothing")
     cluster.tool("balancer resume")
