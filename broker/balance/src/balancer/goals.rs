@@ -366,6 +366,7 @@ impl Drafting<'_> {
             let text =
                 "Not all brokers have a broker.rack, so replicas are not evened out. Set it on all of them."
                     .to_owned();
+            filling.clear();
             return self.agenda.notes.push(Note { text, ..Note::default() });
         }
         let plan = |cluster: &Cluster, evening| {

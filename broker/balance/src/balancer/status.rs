@@ -34,13 +34,21 @@ pub(super) fn describe(
     );
     let copying: u64 = supervised.moves.iter().map(|one| one.bytes - one.copied_bytes).sum();
     let bytes_left = copying + planned.values().map(|pending| pending.bytes).sum::<u64>();
-    let notes = notes(survey, agenda);
+    let mut notes = notes(survey, agenda);
     let is_moving = !supervised.moves.is_empty() || startable(survey, agenda, true).next().is_some();
+    let is_filling = survey.seen.mode() == BalancerMode::Heal && !intent.filling.is_empty();
+    if is_filling && !is_moving && planned.is_empty() {
+        let (ids, quiet) = (crate::stop::brokers(&intent.filling), span(survey.seen.config.settle));
+        let text = format!(
+            "The filling of {ids} ends when nothing has changed for {quiet}. A few more moves may follow."
+        );
+        notes.push(Note { text, ..Note::default() });
+    }
     let phase = match () {
         () if intent.is_paused => Phase::Paused,
         () if is_moving => Phase::Moving,
         () if notes.iter().any(|note| note.needs_operator) => Phase::Blocked,
-        () if !planned.is_empty() || intent.order.is_some() => Phase::Waiting,
+        () if !planned.is_empty() || intent.order.is_some() || is_filling => Phase::Waiting,
         () => Phase::Steady,
     };
     Status {

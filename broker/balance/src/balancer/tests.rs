@@ -193,6 +193,18 @@ fn a_new_broker_is_filled_with_little_more_than_the_least_bytes() {
 }
 
 #[test]
+fn the_status_is_steady_only_once_a_fill_has_made_its_last_move() {
+    let mut model = settled("abc");
+    "abc".chars().for_each(|rack| model.join(rack));
+    model.run_until(Model::is_moving);
+    model.run_until(|model| model.says("The filling of brokers 3, 4, 5 ends"));
+    model.run_until(|model| model.status.phase == Phase::Steady);
+    let started = model.started.len();
+    model.run(minutes(15));
+    assert_eq!((model.started.len(), model.intent.filling.len()), (started, 0));
+}
+
+#[test]
 fn a_broker_that_returns_after_its_replacement_is_filled_again() {
     let mut model = settled("----");
     model.stop(0);
