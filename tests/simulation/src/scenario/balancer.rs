@@ -26,7 +26,7 @@ impl Stage {
                 self.client.create_placed_topic(&partition.topic, 3, &[("retention.ms", "-1")]).await,
                 Ok(())
             );
-            self.cluster.history.borrow_mut().of(partition);
+            self.cluster.history.borrow_mut().partitions.insert(partition.clone(), Default::default());
             self.write(partition).await;
         }
         partitions
