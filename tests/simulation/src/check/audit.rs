@@ -296,11 +296,14 @@ async fn topics(client: &mut Client) {
 }
 
 /// The requests that the brokers send while they are idle. After the last append, retention still rolls, uploads and deletes
-/// the segments of tiered topics, and that is replicated in the list.
+/// the segments of tiered topics, and that is replicated in the list. The balancer moves replicas when a probation ends.
 async fn idle_requests(cluster: &Cluster) -> u64 {
     let counts = || {
         let store = cluster.store.state().bucket.counts;
-        (cluster.network.borrow().broker_requests, store.uploads + store.deletions)
+        (
+            cluster.network.borrow().broker_requests,
+            (store.uploads + store.deletions, cluster.balancer.changed_at.get()),
+        )
     };
     for _ in 0..IDLE_ATTEMPTS_MAX {
         let (requests, changes) = counts();
@@ -309,7 +312,7 @@ async fn idle_requests(cluster: &Cluster) -> u64 {
             return counts().0 - requests;
         }
     }
-    panic!("the idle cluster does not stop uploading or deleting remote segments");
+    panic!("the idle cluster does not stop moving replicas, or uploading or deleting remote segments");
 }
 
 async fn idle_traffic(cluster: &Cluster) {

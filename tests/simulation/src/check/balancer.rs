@@ -20,7 +20,7 @@ pub struct BalancerWatch {
     /// The copies that the balancer has started.
     pub copies: Cell<usize>,
     /// When an assignment has last changed, in nanoseconds.
-    changed_at: Cell<u64>,
+    pub changed_at: Cell<u64>,
 }
 
 impl BalancerWatch {

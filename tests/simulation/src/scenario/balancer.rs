@@ -84,6 +84,8 @@ pub async fn a_dead_broker_is_replaced_across_a_failover_and_filled_again_with_t
     mut stage: Stage,
 ) {
     let partitions = stage.placed_partitions().await;
+    // The random placement may have left a broker so empty that it is filled.
+    check::balancer_rests(&stage.cluster).await;
     let (held, before) = (stage.replicas_on(1), stage.cluster.balancer.copies.get());
     stage.cluster.kill(1);
     stage.cluster.sleep_ms(6_000).await;
