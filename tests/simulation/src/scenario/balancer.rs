@@ -1,4 +1,4 @@
-//! The balancer and the permit to stop, in a cluster of four brokers. Broker 3 has the only replicas of `__transaction_state`.
+//! The balancer and the permit to stop, in a cluster of four brokers. Broker 3 keeps the only replicas of `__transaction_state`.
 
 use kafka_protocol::error::ResponseError;
 use thalweg_balance::Order;
@@ -10,8 +10,12 @@ use crate::check;
 use crate::history::Partition;
 use crate::workload::{eventually, rebalance};
 
-pub const SETTINGS: [(&str, &str); 3] =
-    [("balancer.mode", "auto"), ("balancer.heal.delay.ms", "8000"), ("balancer.settle.ms", "3000")];
+pub const SETTINGS: [(&str, &str); 4] = [
+    ("balancer.mode", "auto"),
+    ("balancer.heal.delay.ms", "8000"),
+    ("balancer.settle.ms", "3000"),
+    ("balancer.excluded.topics", "__transaction_state"),
+];
 
 const TOPICS: usize = 8;
 
