@@ -54,7 +54,8 @@ class ControlPlane:
         common = (f"--kubeconfig={config}", "--secure-port=0", "--leader-elect=false")
         self.start("kube-controller-manager", *common, f"--controllers={CONTROLLERS}", f"--root-ca-file={certificate}",
                    "--pvclaimbinder-sync-period=1s")
-        self.start("kube-scheduler", *common)
+        # The scheduler can miss that a claim is bound, and would try its pod again only after five minutes.
+        self.start("kube-scheduler", *common, "--pod-max-in-unschedulable-pods-duration=5s")
 
     def start(self, *command: str) -> None:
         spawn(list(command), self.home / f"{command[0]}.log")
