@@ -107,7 +107,7 @@ def go_on_without_terminal(cluster: Maintained, throttles: list[str]) -> None:
         return [one for one in cluster.balancer()["moves"] if one["name"]["topic"] == ARCHIVE]
 
     cluster.await_all("the controller reports the moves", lambda _view: bool(archive_moves()))
-    # Without a throttle they would be complete by then. With it, the one fetch of the cancelled run may have used up many minutes.
+    # Without a throttle they would be complete by then. With it, one fetch of the cancelled run may have used up minutes.
     time.sleep(3)
     cluster.tool("rebalance", "The controller is carrying out an earlier run")
     expect("the controller uses no throttle settings", cluster.throttles() == throttles, cluster.throttles())
