@@ -1,6 +1,7 @@
-//! Closing a segment does not block appends.
+//! Closing a segment does not block appends, and closing all logs stays within the open file limit.
 
 use std::path::PathBuf;
+use std::rc::Rc;
 use std::time::Duration;
 
 use nix::errno::Errno;
@@ -8,6 +9,7 @@ use thalweg_engine_core::bounds::SEGMENT_CLOSINGS_MAX;
 use thalweg_engine_core::id::PartitionId;
 use thalweg_engine_core::journal::Lane;
 use thalweg_engine_core::log::{Durability, LogOptions};
+use thalweg_engine_core::storage::Storage;
 use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
 
 use crate::batch;
@@ -122,4 +124,26 @@ fn bytes_appended_during_a_checkpoint(seed: u64) -> u64 {
     let waited_for = volume.clone();
     server.run(logs[0], async move { waited_for.try_checkpointed().await }).unwrap().unwrap();
     journaled() - before
+}
+
+#[test]
+fn sixteen_shards_stop_at_once_within_the_usual_open_file_limit() {
+    let world = SimWorld::new(SimOptions { open_files_max: 1024, ..SimOptions::new(9) });
+    let server = Server::start(&world, &engine_options(16));
+    for topic in 1..=800 {
+        append(&server, create(&server, topic), numbered(1, 100)).unwrap();
+    }
+    // Every shard is still opening files when the first sync returns.
+    world.inject(Fault::stall(Duration::from_secs(1)).on(OpKind::Sync));
+    let stop = |(shard, storage): (usize, &Rc<Storage>)| {
+        let storage = Rc::clone(storage);
+        server.runner.io(shard).spawn("stop", async move { storage.shutdown().await })
+    };
+    for (shard, stopping) in
+        Vec::from_iter(server.storages.iter().enumerate().map(stop)).into_iter().enumerate()
+    {
+        server.runner.run(shard, Duration::from_secs(3600), stopping).unwrap().unwrap();
+    }
+    drop(server);
+    assert!(Server::start(&world.process_kill(), &engine_options(16)).report.clean);
 }

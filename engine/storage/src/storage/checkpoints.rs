@@ -205,15 +205,15 @@ impl Storage {
         (reached, failed)
     }
 
-    /// Runs `work` for each log, at most `running_max` at a time. Every task runs to completion, even if
-    /// another fails: a write that is abandoned while in the kernel could still overwrite a later write to
-    /// its page.
+    /// Runs `work` for each log, at most `running_max` at a time, and fewer if the open file limit is low. Every task runs to
+    /// completion, even if another fails: a write that is abandoned while in the kernel could still overwrite a later write to its page.
     pub(super) async fn each<T: 'static, F: Future<Output = T> + 'static>(
         &self,
         logs: Vec<Rc<Log>>,
         running_max: usize,
         work: impl Fn(Rc<Log>) -> F,
     ) -> Vec<(Rc<Log>, T)> {
+        let running_max = running_max.min(self.other_files_max());
         let (mut running, mut done) = (VecDeque::new(), Vec::with_capacity(logs.len()));
         for log in logs {
             if running.len() >= running_max

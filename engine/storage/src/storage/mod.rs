@@ -260,6 +260,11 @@ impl Storage {
         open_files_max.saturating_sub(files).max(open_files_max / OTHER_FILES_SHARE)
     }
 
+    /// This shard's part of the open files that are reserved for checkpoints and similar work.
+    fn other_files_max(&self) -> usize {
+        (self.io.driver().open_files_max() / OTHER_FILES_SHARE / usize::from(self.shards)).max(1)
+    }
+
     /// The memory used by tails, spans and indexes, in bytes.
     pub fn cache_bytes(&self) -> usize {
         self.tails.memory_bytes() + self.cold.memory_bytes()
