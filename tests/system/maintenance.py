@@ -16,7 +16,6 @@ import argparse
 import re
 import shutil
 import sys
-import time
 from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
@@ -106,9 +105,7 @@ def go_on_without_terminal(cluster: Maintained, throttles: list[str]) -> None:
     def archive_moves() -> list[dict[str, int]]:
         return [one for one in cluster.balancer()["moves"] if one["name"]["topic"] == ARCHIVE]
 
-    cluster.await_all("the controller reports the moves", lambda _view: bool(archive_moves()))
-    # Without a throttle they would be complete by then. With it, one fetch of the cancelled run may have used up minutes.
-    time.sleep(3)
+    cluster.await_all("a part of a partition is copied", lambda _view: any(one["copied_bytes"] for one in archive_moves()))
     cluster.tool("rebalance", "The controller is carrying out an earlier run")
     expect("the controller uses no throttle settings", cluster.throttles() == throttles, cluster.throttles())
     moves = archive_moves()

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use thalweg_engine_core::id::PartitionId;
 
 use crate::suspicion::{HealthReport, Verdict};
-use crate::throttle::{BalancerThrottle, Throttle};
+use crate::throttle::Throttles;
 
 /// How a broker receives its roles from the controller. The replication rules depend on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,11 +43,7 @@ pub struct Membership {
     lag_max: Duration,
     source: RoleSource,
     broker_epoch: AtomicI64,
-    /// Limits the rate at which this broker sends records to followers.
-    pub(crate) leader_throttle: Throttle,
-    /// Limits the rate at which this broker fetches records from leaders.
-    pub(crate) follower_throttle: Throttle,
-    pub(crate) balancer_throttle: BalancerThrottle,
+    pub(crate) throttles: Throttles,
     /// The [version](crate::replica::ReplicaTable::version) of the shards' replica tables.
     pub(crate) roles_version: Arc<AtomicU64>,
     is_stopping: AtomicBool,
@@ -64,14 +60,11 @@ pub struct Membership {
 
 impl Membership {
     pub fn new(lag_max: Duration) -> Membership {
-        let (leader_throttle, follower_throttle) = Default::default();
         Membership {
             lag_max,
             source: RoleSource::Requests,
             broker_epoch: AtomicI64::new(-1),
-            leader_throttle,
-            follower_throttle,
-            balancer_throttle: BalancerThrottle::default(),
+            throttles: Throttles::default(),
             roles_version: Arc::default(),
             is_stopping: AtomicBool::new(false),
             is_cut_off: AtomicBool::new(false),
@@ -107,7 +100,7 @@ impl Membership {
     /// Limits the bytes per second that this broker sends, and those that it receives, for the replicas that the balancer is adding: each
     /// partition with the broker that receives it.
     pub fn set_balancer_throttle(&self, rate: u64, copies: HashSet<(PartitionId, i32)>) {
-        self.balancer_throttle.set(rate, copies);
+        self.throttles.set_copies(rate, copies);
     }
 
     /// Controlled shutdown has begun: the broker follows no new leader.

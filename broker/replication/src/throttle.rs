@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use thalweg_engine_core::id::PartitionId;
 use thalweg_engine_core::io::Monotonic;
+use thalweg_metadata::MetadataImage;
 
 /// The burst allowance: up to this duration's worth of bytes may be transferred at once.
 const BURST: Duration = Duration::from_secs(1);
@@ -39,67 +40,126 @@ impl Throttle {
         Monotonic(self.paid_at.load(Ordering::Relaxed)).since(now) > BURST
     }
 
-    /// Sets the rate. A large rise discards the bytes recorded so far. Any other change keeps them, or a rate that is adjusted every
-    /// second would allow a burst each time.
+    /// What has not been paid for at the old rate is paid for at the new one. So a rate that is adjusted every second allows no burst,
+    /// and one that is raised takes effect at once.
     fn set_rate(&self, rate: u64, now: Monotonic) {
-        if self.rate.swap(rate, Ordering::Relaxed) < rate / 4 {
-            self.paid_at.store(now.0, Ordering::Relaxed);
+        let old = self.rate.swap(rate, Ordering::Relaxed);
+        if old != rate {
+            let converted = |paid_at: u64| {
+                let left_ns = u128::from(paid_at.saturating_sub(now.0)) * u128::from(old.max(1))
+                    / u128::from(rate.max(1));
+                Some(now.0.saturating_add(left_ns.try_into().unwrap_or(u64::MAX)))
+            };
+            let _before = self.paid_at.try_update(Ordering::Relaxed, Ordering::Relaxed, converted);
         }
     }
 }
 
-/// The throttle of the replicas that the balancer is adding. The controller sets it, apart from the operator's settings.
+/// The operator's throttle and the balancer's, for what a broker sends or for what it receives.
 #[derive(Debug, Default)]
-pub(crate) struct BalancerThrottle {
-    /// 0 while there are no such replicas, so that fetches need not take the lock.
-    rate: AtomicU64,
-    /// Each partition with the broker that receives it.
-    copies: RwLock<HashSet<(PartitionId, i32)>>,
-    pub sending: Throttle,
-    pub receiving: Throttle,
+struct Direction {
+    configured: Throttle,
+    balancer: Throttle,
 }
 
-impl BalancerThrottle {
-    pub(crate) fn set(&self, rate: u64, copies: HashSet<(PartitionId, i32)>) {
-        self.rate.store(if copies.is_empty() { 0 } else { rate }, Ordering::Relaxed);
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Side {
+    Leader,
+    Follower,
+}
+
+/// A broker's throttles. The controller sets the balancer's, apart from the operator's settings.
+#[derive(Debug, Default)]
+pub(crate) struct Throttles {
+    sending: Direction,
+    receiving: Direction,
+    /// 0 while the balancer adds no replica, so that fetches need not take the lock.
+    balancer_rate: AtomicU64,
+    /// Each partition that the balancer copies, with the broker that receives it.
+    copies: RwLock<HashSet<(PartitionId, i32)>>,
+}
+
+impl Throttles {
+    pub(crate) fn set_copies(&self, rate: u64, copies: HashSet<(PartitionId, i32)>) {
+        if copies.is_empty() {
+            // The next copy does not pay for one that was cancelled.
+            [&self.sending, &self.receiving]
+                .iter()
+                .for_each(|one| one.balancer.paid_at.store(0, Ordering::Relaxed));
+        }
+        self.balancer_rate.store(if copies.is_empty() { 0 } else { rate }, Ordering::Relaxed);
         *self.copies.write().unwrap_or_else(PoisonError::into_inner) = copies;
     }
 
     /// The rate, if the balancer is adding this replica.
     #[inline]
-    pub(crate) fn rate_of(&self, id: PartitionId, follower: i32) -> Option<u64> {
+    pub(crate) fn balancer_rate(&self, id: PartitionId, follower: i32) -> Option<u64> {
         let is_added =
             || self.copies.read().unwrap_or_else(PoisonError::into_inner).contains(&(id, follower));
-        Some(self.rate.load(Ordering::Relaxed)).filter(|rate| *rate > 0 && is_added())
+        Some(self.balancer_rate.load(Ordering::Relaxed)).filter(|rate| *rate > 0 && is_added())
     }
-}
 
-/// The lower of the operator's throttle and the balancer's, each with its rate.
-#[inline]
-pub(crate) fn stricter<'a>(
-    one: Option<(&'a Throttle, u64)>,
-    other: Option<(&'a Throttle, u64)>,
-) -> Option<(&'a Throttle, u64)> {
-    one.into_iter().chain(other).min_by_key(|(_, rate)| *rate)
+    /// The lower of the operator's throttle and the balancer's for a replica on `follower`, with its rate.
+    #[inline]
+    pub(crate) fn of(
+        &self,
+        side: Side,
+        image: &MetadataImage,
+        id: PartitionId,
+        follower: i32,
+    ) -> Option<(&Throttle, u64)> {
+        let rates = image.config.replication_rates;
+        let (direction, configured) = match side {
+            Side::Leader => (&self.sending, rates.leader),
+            Side::Follower => (&self.receiving, rates.follower),
+        };
+        let is_listed = || {
+            image.topic_by_id(id.topic).is_some_and(|topic| match side {
+                Side::Leader => topic.config.throttled_leaders.contains(id.index, image.broker.id),
+                Side::Follower => topic.config.throttled_followers.contains(id.index, image.broker.id),
+            })
+        };
+        let configured = configured.filter(|_| is_listed()).map(|rate| (&direction.configured, rate));
+        let balancer = self.balancer_rate(id, follower).map(|rate| (&direction.balancer, rate));
+        configured.into_iter().chain(balancer).min_by_key(|(_, rate)| *rate)
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn at(seconds: u64) -> Monotonic {
+        Monotonic(0).after(Duration::from_secs(seconds))
+    }
+
     #[test]
-    fn the_throttle_lifts_over_time_and_a_new_rate_resets_it() {
-        let (throttle, at) =
-            (Throttle::default(), |seconds| Monotonic(0).after(Duration::from_secs(seconds)));
+    fn the_throttle_lifts_over_time() {
+        let throttle = Throttle::default();
         throttle.record(1000, 1000, at(5));
         assert!(!throttle.is_exceeded(1000, at(5)), "a second's worth at once");
         throttle.record(9000, 1000, at(5));
         assert!(throttle.is_exceeded(1000, at(5)) && throttle.is_exceeded(1000, at(13)));
         assert!(!throttle.is_exceeded(1000, at(14)));
-        throttle.record(3000, 1000, at(14));
-        assert!(throttle.is_exceeded(1100, at(14)), "a small change allows no burst");
-        throttle.record(usize::MAX, 0, at(15));
-        assert!(throttle.is_exceeded(0, at(1_000_000)), "nothing is allowed");
-        assert!(!throttle.is_exceeded(1000, at(16)));
+    }
+
+    #[test]
+    fn the_bytes_that_are_left_are_paid_for_at_a_new_rate() {
+        let throttle = Throttle::default();
+        throttle.record(1_000_000, 0, at(0));
+        assert!(throttle.is_exceeded(0, at(900_000)), "nothing is allowed");
+        assert!(throttle.is_exceeded(10_000, at(900_000)) && throttle.is_exceeded(10_000, at(900_008)));
+        assert!(!throttle.is_exceeded(10_000, at(900_009)));
+        assert!(throttle.is_exceeded(1000, at(900_009)) && !throttle.is_exceeded(1000, at(900_018)));
+    }
+
+    #[test]
+    fn a_copy_does_not_pay_for_a_cancelled_one() {
+        let throttles = Throttles::default();
+        throttles.sending.balancer.record(1_000_000, 1000, at(5));
+        throttles.sending.configured.record(1_000_000, 1000, at(5));
+        throttles.set_copies(0, HashSet::new());
+        assert!(!throttles.sending.balancer.is_exceeded(1000, at(6)));
+        assert!(throttles.sending.configured.is_exceeded(1000, at(6)));
     }
 }

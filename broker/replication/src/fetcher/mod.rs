@@ -47,7 +47,7 @@ use crate::bounds::{NEW_FOLLOWER_BACKOFF, REMOTE_RESTARTS_MAX};
 use crate::membership::Membership;
 use crate::replica::{Replica, ReplicaTable};
 use crate::statistics::ReplicationTotals;
-use crate::throttle::{Throttle, stricter};
+use crate::throttle::{Side, Throttle};
 use crate::tier::Tier;
 
 pub use ahead::{FETCH_AHEAD_FEATURE, FETCHER_SOFTWARE};
@@ -202,17 +202,7 @@ impl Context {
         if replica.lag() == 0 {
             return None;
         }
-        let (image, id, membership) = (self.metadata.image(), replica.id(), self.membership.as_ref()?);
-        let is_listed = || {
-            image
-                .topic_by_id(id.topic)
-                .is_some_and(|topic| topic.config.throttled_followers.contains(id.index, image.broker.id))
-        };
-        let configured = image.config.replication_rates.follower.filter(|_| is_listed());
-        let balancer = &membership.balancer_throttle;
-        stricter(
-            configured.map(|rate| (&membership.follower_throttle, rate)),
-            balancer.rate_of(id, image.broker.id).map(|rate| (&balancer.receiving, rate)),
-        )
+        let image = self.metadata.image();
+        self.membership.as_ref()?.throttles.of(Side::Follower, &image, replica.id(), image.broker.id)
     }
 }

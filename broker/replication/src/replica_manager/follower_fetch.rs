@@ -11,7 +11,7 @@ use super::{ReplicaManager, isr, metadata_role};
 use crate::bounds::{FOLLOWER_RECORDS_PER_LAG, FULL_FETCH_CHECK_INTERVAL, THROTTLED_JOIN_WAIT};
 use crate::leadership::{Fetched, Leadership};
 use crate::replica::Replica;
-use crate::throttle::{Throttle, stricter};
+use crate::throttle::{Side, Throttle};
 
 impl ReplicaManager {
     /// Whether this broker leads a partition of which `broker` is a replica.
@@ -66,10 +66,7 @@ impl ReplicaManager {
                 || topic.config.throttled_leaders.contains(id.index, image.broker.id)
         });
         let is_throttled = is_throttled
-            || self
-                .membership
-                .as_ref()
-                .is_some_and(|it| it.balancer_throttle.rate_of(id, follower).is_some());
+            || self.membership.as_ref().is_some_and(|it| it.throttles.balancer_rate(id, follower).is_some());
         leadership.set_throttled(follower, is_throttled);
         if is_throttled && leadership.is_in_sync_or_joining(follower, self.io.cached_now()) {
             let (io, replica) = (self.io.clone(), Rc::downgrade(replica));
@@ -112,18 +109,8 @@ impl ReplicaManager {
     }
 
     fn leader_throttle(&self, id: PartitionId, follower: i32) -> Option<(&Throttle, u64)> {
-        let (image, membership) = (self.metadata.image(), self.membership.as_ref()?);
-        let is_listed = || {
-            image
-                .topic_by_id(id.topic)
-                .is_some_and(|topic| topic.config.throttled_leaders.contains(id.index, image.broker.id))
-        };
-        let configured = image.config.replication_rates.leader.filter(|_| is_listed());
-        let balancer = &membership.balancer_throttle;
-        let throttle = stricter(
-            configured.map(|rate| (&membership.leader_throttle, rate)),
-            balancer.rate_of(id, follower).map(|rate| (&balancer.sending, rate)),
-        )?;
+        let throttle =
+            self.membership.as_ref()?.throttles.of(Side::Leader, &self.metadata.image(), id, follower)?;
         let is_in_sync = self.with_leadership(id, |leadership| {
             leadership.is_in_sync_or_joining(follower, self.io.cached_now())
         })?;
