@@ -78,4 +78,4 @@ pub(crate) const BYTES_INLINE_MAX: usize = 64 << 10;
 pub(crate) const STATUS_TOP_ROWS: usize = 20;
 
 /// How long `/may-stop` waits for the controller.
-pub(crate) const STOP_QUESTION_TIMEOUT: Duration = Duration::from_secs(8);
+pub(crate) const STOP_REQUEST_TIMEOUT: Duration = Duration::from_secs(8);

@@ -32,10 +32,7 @@ impl ClientMeter {
 
     /// Counts a request if `request_bytes` is not 0. Call it only while the meter [is on](Self::is_on), with a client id of bounded length.
     pub fn count(&self, principal: &str, client_id: &str, request_bytes: usize, response_bytes: usize) {
-        let is_broker = client_id
-            .strip_prefix("broker-")
-            .is_some_and(|rest| rest.starts_with(|c: char| c.is_ascii_digit()));
-        let client_id = if is_broker { ClientRow::BROKERS } else { client_id };
+        let client_id = if is_of_broker(client_id) { ClientRow::BROKERS } else { client_id };
         let (requests, request_bytes, response_bytes) =
             (u64::from(request_bytes > 0), request_bytes as u64, response_bytes as u64);
         let more = ClientRow { requests, request_bytes, response_bytes, ..ClientRow::default() };
@@ -86,9 +83,33 @@ impl Table {
     }
 }
 
+/// Whether a client id is one that brokers use among each other, such as `broker-1-fetcher-0`.
+fn is_of_broker(client_id: &str) -> bool {
+    let is_number = |text: &str| text.parse::<u32>().is_ok();
+    let Some(rest) = client_id.strip_prefix("broker-") else { return false };
+    let Some((id, purpose)) = rest.split_once('-') else { return is_number(rest) };
+    is_number(id)
+        && (matches!(purpose, "to-controller" | "probe")
+            || purpose.strip_prefix("fetcher-").is_some_and(is_number))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_application_whose_id_begins_like_a_brokers_is_listed_by_name() {
+        assert!(
+            ["broker-1", "broker-12-fetcher-0", "broker-1-probe", "broker-0-to-controller"]
+                .into_iter()
+                .all(is_of_broker)
+        );
+        assert!(
+            !["broker-1-monitor", "broker-2fa", "broker-", "broker-1-fetcher-app"]
+                .into_iter()
+                .any(is_of_broker)
+        );
+    }
 
     #[test]
     fn any_number_of_client_ids_takes_bounded_memory_and_loses_neither_the_busiest_nor_a_byte() {

@@ -100,7 +100,7 @@ fn may_stop(source: &Source, target: &str) -> Response {
     let Some(shard) = source.shards.first().filter(|_| source.is_serving()) else {
         return no("The broker is starting or shutting down.");
     };
-    match shard.stop_questions.ask(caller) {
+    match shard.stop_requests.ask(caller) {
         Ok(Some(response)) => {
             let status = if response.refusal.is_none() { "200 OK" } else { "503 Service Unavailable" };
             Response::text(status, balancer::stop_text(&source.metadata.snapshot(), &response))

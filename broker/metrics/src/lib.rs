@@ -42,7 +42,7 @@ mod sample_request;
 mod sampler;
 mod shard;
 mod status;
-mod stop_question;
+mod stop_request;
 mod survey;
 pub mod testing;
 #[cfg(test)]

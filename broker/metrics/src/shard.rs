@@ -12,7 +12,7 @@ use thalweg_statistics::Counters;
 
 use crate::demand::Demand;
 use crate::sample_request::SampleRequest;
-use crate::stop_question::StopQuestions;
+use crate::stop_request::StopRequests;
 
 /// The state that a shard shares with the HTTP threads.
 #[derive(Default)]
@@ -24,7 +24,7 @@ pub struct ShardMetrics {
     pub(crate) reassignment_demand: Demand,
     /// Signalled when the status page needs the cluster's load and the balancer's status. Only shard 0 uses it.
     pub(crate) overview_demand: Demand,
-    pub(crate) stop_questions: StopQuestions,
+    pub(crate) stop_requests: StopRequests,
     /// By log directory: the bytes that its file system keeps from users.
     reserved: OnceLock<Vec<(PathBuf, u64)>>,
     is_serving: AtomicBool,

@@ -22,7 +22,7 @@ use thalweg_net::{BrokerDirectory, Connector, PeerPool};
 use thalweg_runtime::{first_of, join_all};
 
 use crate::ShardMetrics;
-use crate::bounds::{INQUIRY_TIMEOUT, STATUS_TOP_ROWS, STOP_QUESTION_TIMEOUT, SURVEY_TIMEOUT};
+use crate::bounds::{INQUIRY_TIMEOUT, STATUS_TOP_ROWS, STOP_REQUEST_TIMEOUT, SURVEY_TIMEOUT};
 use crate::findings::{Findings, Measurements, Reassignments, is_recent};
 use crate::inquiry::Inquiries;
 
@@ -71,7 +71,7 @@ impl Surveyor {
 
     /// Polls other brokers on demand, until the shard stops.
     pub(crate) async fn run(&self) {
-        let for_operators = Box::pin(first_of(self.survey_overview(), self.answer_stop_questions()));
+        let for_operators = Box::pin(first_of(self.survey_overview(), self.forward_stop_requests()));
         first_of(first_of(self.survey_lag(), self.survey_reassignments()), for_operators).await;
     }
 
@@ -94,13 +94,13 @@ impl Surveyor {
         }
     }
 
-    async fn answer_stop_questions(&self) {
+    async fn forward_stop_requests(&self) {
         loop {
-            for (caller, answer) in self.metrics.stop_questions.next().await {
+            for (caller, reply) in self.metrics.stop_requests.next().await {
                 let request =
                     StopRequest { broker: self.metadata.image().broker.id, caller, maintenance_seconds: 0 };
-                let _unheard = answer.send(
-                    self.inquiries.ask_controller(Command::MayStop(request), STOP_QUESTION_TIMEOUT).await,
+                let _unheard = reply.send(
+                    self.inquiries.ask_controller(Command::MayStop(request), STOP_REQUEST_TIMEOUT).await,
                 );
             }
         }
