@@ -17,10 +17,13 @@ pub struct Intent {
     pub is_new_cluster: bool,
     pub is_paused: bool,
     pub order: Option<Order>,
-    /// The last order has ended by a cancellation.
-    pub is_order_cancelled: bool,
+    /// The work that was last cancelled, and has not been ordered again.
+    pub cancelled: Option<Order>,
     /// The brokers that are being given their share of the replicas.
     pub filling: BTreeSet<i32>,
+    /// The brokers whose replicas were restored on others during their present or last absence. Such a broker may delete its former logs.
+    #[serde(default)]
+    pub replaced: BTreeSet<i32>,
     pub permit: Option<Permit>,
     /// Until when each broker may be away without being replaced, in milliseconds since 1970.
     pub maintenance: BTreeMap<i32, i64>,
@@ -62,8 +65,9 @@ impl Intent {
             is_new_cluster,
             is_paused: false,
             order: None,
-            is_order_cancelled: false,
+            cancelled: None,
             filling: BTreeSet::new(),
+            replaced: BTreeSet::new(),
             permit: None,
             maintenance: BTreeMap::new(),
         }
@@ -98,12 +102,19 @@ impl Intent {
             order.factor = order.factor.or(earlier.factor);
             order.rebalances |= earlier.rebalances;
         }
-        (self.order, self.is_order_cancelled) = (Some(order), false);
+        self.cancelled = self.cancelled.take().and_then(|cancelled| cancelled.without(&order));
+        self.order = Some(order);
         Ok(())
     }
 
-    pub fn cancel_order(&mut self) {
-        self.is_order_cancelled |= self.order.take().is_some();
+    /// Cancels what the order in progress has of `work`, and leaves the rest.
+    pub fn cancel(&mut self, work: &Order) {
+        let Some(order) = self.order.take_if(|order| order.overlaps(work)) else { return };
+        self.order = order.clone().without(work);
+        self.cancelled = match &self.order {
+            Some(rest) => order.without(rest),
+            None => Some(order),
+        };
     }
 }
 
@@ -115,6 +126,21 @@ impl Order {
             && (1..=100).contains(&self.disk_limit_percent)
             && self.factor.is_none_or(|factor| (1..=i16::MAX as usize).contains(&factor))
             && self.leaving.iter().all(|id| *id >= 0)
+    }
+
+    /// Whether it has some of the work of `other`.
+    pub fn overlaps(&self, other: &Order) -> bool {
+        !self.leaving.is_disjoint(&other.leaving)
+            || self.factor.is_some() && other.factor.is_some()
+            || self.rebalances && other.rebalances
+    }
+
+    /// None if no work is left.
+    fn without(mut self, other: &Order) -> Option<Order> {
+        self.leaving.retain(|id| !other.leaving.contains(id));
+        self.factor.take_if(|_| other.factor.is_some());
+        self.rebalances &= !other.rebalances;
+        Some(self).filter(|rest| !rest.is_done())
     }
 
     pub(crate) fn is_done(&self) -> bool {
@@ -130,7 +156,7 @@ mod tests {
 
     const STORED: &str = r#"{"version":1,"is_new_cluster":true,"is_paused":false,"order":{"leaving":[3],"shrinks":false,"factor":null,
         "rebalances":true,"throttle":1024,"concurrent_moves":2,"tolerance_percent":10,"disk_limit_percent":90,"rack_aware":true},
-        "is_order_cancelled":false,"filling":[4],"permit":{"broker":1,"epoch":7,"caller":"ci","expires_ms":9},"maintenance":{"1":8}}"#;
+        "cancelled":null,"filling":[4],"permit":{"broker":1,"epoch":7,"caller":"ci","expires_ms":9},"maintenance":{"1":8}}"#;
 
     #[test]
     fn version_1_is_read_and_a_later_one_is_refused() {
@@ -151,6 +177,34 @@ mod tests {
         assert_eq!(intent.order, Some(Order { leaving: [3, 5].into(), throttle: 9000, ..first.clone() }));
         intent.is_paused = true;
         assert!(intent.accept(first).unwrap_err().contains("thalweg balancer resume"));
+    }
+
+    #[test]
+    fn work_counts_as_cancelled_until_it_is_ordered_again() {
+        let mut intent = Intent::read(STORED.as_bytes()).unwrap();
+        let both = intent.order.clone().unwrap();
+        let (drain, rebalance) =
+            (Order { rebalances: false, ..both.clone() }, Order { leaving: [].into(), ..both.clone() });
+        intent.cancel(&both);
+        intent.accept(rebalance.clone()).unwrap();
+        let cancelled = intent.cancelled.clone().unwrap();
+        assert!(cancelled.overlaps(&drain) && !cancelled.overlaps(&rebalance));
+        intent.accept(drain).unwrap();
+        assert_eq!(intent.cancelled, None);
+    }
+
+    #[test]
+    fn a_cancellation_ends_only_the_work_that_it_names() {
+        let mut intent = Intent::read(STORED.as_bytes()).unwrap();
+        let both = intent.order.clone().unwrap();
+        let drain = |id| Order { leaving: [id].into(), rebalances: false, ..both.clone() };
+        intent.cancel(&drain(4));
+        assert_eq!((&intent.order, &intent.cancelled), (&Some(both.clone()), &None));
+        intent.cancel(&drain(3));
+        assert_eq!(
+            (intent.order, intent.cancelled),
+            (Some(Order { leaving: [].into(), ..both.clone() }), Some(drain(3)))
+        );
     }
 
     proptest! {

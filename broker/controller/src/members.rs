@@ -17,6 +17,10 @@ const VERSION: i32 = 1;
 pub(crate) struct MembersNode {
     version: i32,
     pub brokers: BTreeMap<i32, Member>,
+    /// The `timestamp` in the registration of each broker that was unregistered while it ran. That process is no member even if it
+    /// loses its session and registers again.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub retired: BTreeMap<i32, String>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub internal_topics: BTreeMap<String, InternalTopicRecord>,
 }
@@ -53,7 +57,12 @@ pub(crate) struct InternalTopicRecord {
 
 impl Default for MembersNode {
     fn default() -> MembersNode {
-        MembersNode { version: VERSION, brokers: BTreeMap::new(), internal_topics: BTreeMap::new() }
+        MembersNode {
+            version: VERSION,
+            brokers: BTreeMap::new(),
+            retired: BTreeMap::new(),
+            internal_topics: BTreeMap::new(),
+        }
     }
 }
 

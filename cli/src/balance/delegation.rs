@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde::de::DeserializeOwned;
 use thalweg_balance::Order;
-use thalweg_balance::message::{Command, Phase, Status};
+use thalweg_balance::message::{Command, MoveStatus, Phase, Status};
 use thalweg_balance::planner::Reason;
 
 use super::options::Options;
@@ -81,22 +81,11 @@ fn follow(
     progress: &mut Progress,
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
-    let mut last_success = Instant::now();
     loop {
-        let status: Status = match command(client, &Command::Status) {
-            Err(error) if view::is_transient(&error) && last_success.elapsed() < OUTAGE_MAX => {
-                sleep(POLL_INTERVAL);
-                continue;
-            }
-            status => status?,
-        };
-        last_success = Instant::now();
-        let is_open = status.order.as_ref().is_some_and(|open| match reason {
-            Reason::Replicate => open.factor.is_some(),
-            Reason::Rebalance => open.rebalances,
-            _ => !open.leaving.is_disjoint(&order.leaving),
-        });
-        if !is_open && status.is_order_cancelled {
+        let status: Status = view::retry_for(OUTAGE_MAX, client, |client| command(client, &Command::Status))?;
+        let has_this_run = |other: &Option<Order>| other.as_ref().is_some_and(|other| other.overlaps(order));
+        let is_open = has_this_run(&status.order);
+        if !is_open && has_this_run(&status.cancelled) {
             return Err(Failure::message(
                 "The run was cancelled with --cancel. Completed moves stay in effect.",
             ));
@@ -142,12 +131,30 @@ fn obstacle(status: &Status) -> Option<String> {
     }
 }
 
-/// Ends the order, and waits until its moves are cancelled.
-pub fn cancel(client: &mut Client, before: &Status, out: &mut dyn Write) -> Result<(), Failure> {
+/// Ends the work of this command, and waits until its moves are cancelled.
+pub fn cancel(
+    client: &mut Client,
+    before: &Status,
+    options: &Options,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
+    let (work, reason) = order(options);
+    if let Some(other) = before.order.as_ref().filter(|open| !open.overlaps(&work)) {
+        return Err(Failure::message(format!(
+            "Nothing was cancelled, because the controller has other work. To end that, run: {}",
+            cancellation(other)
+        )));
+    }
+    // A move that also drains another broker goes on.
+    let others = Vec::from_iter(before.order.iter().flat_map(|open| open.leaving.difference(&work.leaving)));
     let ordered = |status: &Status| {
-        Vec::from_iter(status.moves.iter().filter(|one| one.reason.is_ordered()).map(|one| one.name.clone()))
+        let is_own = |one: &&MoveStatus| {
+            one.reason == reason
+                && (reason != Reason::Drain || one.from.iter().all(|id| !others.contains(&id)))
+        };
+        Vec::from_iter(status.moves.iter().filter(is_own).map(|one| one.name.clone()))
     };
-    view::retry(client, |client| command::<()>(client, &Command::CancelOrder))?;
+    view::retry(client, |client| command::<()>(client, &Command::Cancel(work.clone())))?;
     let deadline = Instant::now() + CANCELLATION_WAIT;
     loop {
         let left = ordered(&view::retry(client, |client| command(client, &Command::Status))?);
@@ -166,4 +173,16 @@ pub fn cancel(client: &mut Client, before: &Status, out: &mut dyn Write) -> Resu
         }
         sleep(POLL_INTERVAL);
     }
+}
+
+/// The command that cancels some of an order's work.
+pub fn cancellation(order: &Order) -> String {
+    let tool = match order.factor {
+        _ if !order.leaving.is_empty() => {
+            format!("decommission {}", Vec::from_iter(order.leaving.iter().map(i32::to_string)).join(" "))
+        }
+        Some(_) => "replicate".to_owned(),
+        None => "rebalance".to_owned(),
+    };
+    format!("thalweg {tool} --cancel")
 }

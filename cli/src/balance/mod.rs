@@ -49,7 +49,7 @@ pub const REBALANCE: Tool = Tool {
     summary: "Evens out replicas, bytes, leaders and traffic across the brokers, with the fewest moves.",
     on_nothing: None,
     spec: &options::SPEC,
-    run: |parsed, out| run(parsed, &Options::of_rebalance(parsed)?, out),
+    run: |parsed, out| run(parsed, Options::of_rebalance(parsed)?, out),
 };
 
 pub const DECOMMISSION: Tool = Tool {
@@ -57,7 +57,7 @@ pub const DECOMMISSION: Tool = Tool {
     summary: "Moves all replicas off a broker, running or not: decommission BROKER_ID...",
     on_nothing: None,
     spec: &options::DECOMMISSION_SPEC,
-    run: |parsed, out| run(parsed, &Options::of_decommission(parsed)?, out),
+    run: |parsed, out| run(parsed, Options::of_decommission(parsed)?, out),
 };
 
 pub const REPLICATE: Tool = Tool {
@@ -65,12 +65,17 @@ pub const REPLICATE: Tool = Tool {
     summary: "Raises all topics, the internal ones too, to three replicas.",
     on_nothing: None,
     spec: &options::REPLICATE_SPEC,
-    run: |parsed, out| run(parsed, &Options::of_replicate(parsed)?, out),
+    run: |parsed, out| run(parsed, Options::of_replicate(parsed)?, out),
 };
 
-fn run(parsed: &Parsed, options: &Options, out: &mut dyn Write) -> Result<(), Failure> {
+fn run(parsed: &Parsed, mut options: Options, out: &mut dyn Write) -> Result<(), Failure> {
     let mut client = session::connect(parsed)?;
     let snapshot = Snapshot::take(&mut client)?;
+    if options.leaving.is_empty() && options.factor.is_none() {
+        let most = snapshot.balancer.as_ref().and_then(|status| status.rebalance_percent_max);
+        options.fill_percent = options.fill_percent.min(most.unwrap_or(u32::MAX));
+    }
+    let options = &options;
     let throttle = Throttle::find(&mut client, &snapshot, options.throttle)?;
     let mut run = Run { client, parsed, options, throttle, out };
     match options.action {
@@ -153,10 +158,11 @@ impl Run<'_> {
                 self.out,
                 "An earlier run has not finished. Resume it with --execute, or end it with --cancel."
             )?;
-        } else if snapshot.balancer.as_ref().is_some_and(|status| status.order.is_some()) {
+        } else if let Some(order) = snapshot.balancer.as_ref().and_then(|status| status.order.as_ref()) {
             writeln!(
                 self.out,
-                "The controller is carrying out an earlier run. Follow or change it with --execute, or end it with --cancel."
+                "The controller is carrying out an earlier run. Follow or change it with --execute, or end it with: {}",
+                delegation::cancellation(order)
             )?;
         } else if proposal.has_work() {
             writeln!(self.out, "Nothing has changed yet. Add --execute to carry out this plan.")?;
@@ -299,7 +305,7 @@ impl Run<'_> {
         if let Some(status) =
             snapshot.balancer.as_ref().filter(|status| status.order.is_some() || !self.throttle.is_set())
         {
-            delegation::cancel(&mut self.client, status, self.out)?;
+            delegation::cancel(&mut self.client, status, self.options, self.out)?;
             if !self.throttle.is_set() {
                 return Ok(());
             }

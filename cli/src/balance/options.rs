@@ -57,6 +57,8 @@ pub struct Options {
     pub concurrent_moves: usize,
     pub tolerance_percent: u32,
     pub disk_limit_percent: u32,
+    /// How full a copy may make a disk. It is lower than the limit if the balancer would relieve that disk again.
+    pub fill_percent: u32,
     pub rack_aware: bool,
     pub verbose: bool,
 }
@@ -115,6 +117,7 @@ impl Options {
             concurrent_moves: within(parsed, "max-concurrent-moves", 1..=ORDERED_COPIES_MAX as u32)? as usize,
             tolerance_percent: within(parsed, "tolerance", 0..=1000)?,
             disk_limit_percent: within(parsed, "disk-limit", 1..=100)?,
+            fill_percent: within(parsed, "disk-limit", 1..=100)?,
             rack_aware: !parsed.has("disable-rack-aware"),
             verbose: parsed.has("verbose"),
         })

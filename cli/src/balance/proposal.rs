@@ -34,7 +34,7 @@ impl Proposal {
     pub fn new(snapshot: &Snapshot, options: &Options, own: &[TopicPartition]) -> Result<Proposal, Failure> {
         let (view, leaving) = (&snapshot.view, &options.leaving);
         let cluster = Cluster {
-            brokers: brokers(snapshot, options, options.disk_limit_percent),
+            brokers: brokers(snapshot, options, options.fill_percent),
             partitions: partitions(snapshot, leaving, own),
         };
         check_healthy(snapshot, &cluster, leaving)?;
@@ -153,7 +153,7 @@ fn shortfall(cluster: &Cluster, moves: &[Move], options: &Options) -> Option<Str
             "No broker{place} has room for a replica of {}: each is cordoned, or its disk would be more than {} % full. Free some \
              space, add a broker or a disk, or raise --disk-limit, and run the command again.",
             list(left),
-            options.disk_limit_percent
+            options.fill_percent
         )
     })
 }

@@ -26,7 +26,7 @@ pub fn plan(out: &mut dyn Write, proposal: &Proposal, options: &Options) -> io::
         proposal.cluster.brokers.iter().filter(|broker| !broker.leaving && broker.room == Room::None);
     let closed = Vec::from_iter(closed.map(|broker| broker.id));
     if !closed.is_empty() {
-        let (closed, limit) = (list(closed), options.disk_limit_percent);
+        let (closed, limit) = (list(closed), options.fill_percent);
         writeln!(
             out,
             "These brokers get no replicas, because they are cordoned or more than {limit} % full: {closed}.\n"

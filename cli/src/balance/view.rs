@@ -108,9 +108,17 @@ pub fn is_transient(error: &ClientError) -> bool {
 /// Retries an operation after transient errors, for up to `default.api.timeout.ms`.
 pub fn retry<T>(
     client: &mut Client,
+    attempt: impl FnMut(&mut Client) -> Result<T, ClientError>,
+) -> Result<T, ClientError> {
+    retry_for(client.settings().api_timeout, client, attempt)
+}
+
+pub fn retry_for<T>(
+    timeout: Duration,
+    client: &mut Client,
     mut attempt: impl FnMut(&mut Client) -> Result<T, ClientError>,
 ) -> Result<T, ClientError> {
-    let deadline = Instant::now() + client.settings().api_timeout;
+    let deadline = Instant::now() + timeout;
     loop {
         match attempt(client) {
             Err(error) if is_transient(&error) && Instant::now() < deadline => sleep(POLL_INTERVAL),

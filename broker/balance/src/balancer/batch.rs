@@ -98,6 +98,7 @@ pub(super) fn can_start(one: &Move, partition: &PartitionState) -> bool {
 }
 
 /// A move that replaces several replicas, cut down to the first: one whose broker is away if there is any, in the same rack if possible.
+/// The leadership stays, unless the planned leader can take it.
 fn first_step(survey: &Survey<'_>, one: &Move) -> Move {
     let removed = one.from.iter().copied().filter(|id| !one.to.contains(id));
     if one.copies() < 2 || one.from.len() != one.to.len() {
@@ -108,7 +109,12 @@ fn first_step(survey: &Survey<'_>, one: &Move) -> Move {
     let narrows = |old: i32, new: i32| {
         one.from.iter().any(|id| *id != old && rack(*id).is_some() && rack(*id) == rack(new))
     };
-    let first = pairs.min_by_key(|(old, new)| (!survey.standing(*old).is_absent(), narrows(*old, *new)));
+    let leads = |old: i32, new: i32| (old == one.from[0], new != one.to[0]);
+    let first = pairs.min_by_key(|(old, new)| {
+        (!survey.standing(*old).is_absent(), narrows(*old, *new), leads(*old, *new))
+    });
     let replace = |id: &i32| first.filter(|(old, _)| old == id).map_or(*id, |(_, new)| new);
-    Move { to: one.from.iter().map(replace).collect(), ..one.clone() }
+    let mut to = Vec::from_iter(one.from.iter().map(replace));
+    to.sort_by_key(|id| *id != one.to[0]);
+    Move { to, ..one.clone() }
 }

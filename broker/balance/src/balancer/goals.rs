@@ -310,8 +310,8 @@ impl Drafting<'_> {
         );
         if !stuck.is_empty() {
             let text = format!(
-                "A disk of {} is more than {from} % full, and no replica can leave it: they are pinned, or no other broker that lacks them \
-                 would stay below {to} %. Add a broker or a disk, or lower a retention.",
+                "A disk of {} is more than {from} % full, and no replica can leave it: they are pinned or tiny, or no broker that lacks them would \
+                 stay below {to} % and keep their partitions in as many racks. Add a broker in its rack, enlarge the disk, or lower a retention.",
                 brokers(&stuck)
             );
             self.block(text, PartitionList::default());
@@ -334,13 +334,16 @@ impl Drafting<'_> {
         };
         let (limit, none) = (order.disk_limit_percent, BTreeSet::new());
         let (beyond, relieved) = (self.fuller_than(limit), limit.saturating_sub(RELIEF_MARGIN_PERCENT));
+        let room = |percent: u32| percent.min(self.survey.rebalance_percent_max().unwrap_or(percent));
         let mut moves = match self.excesses(&beyond, relieved) {
             excesses if excesses.is_empty() => Vec::new(),
-            excesses => planner::relieve(&self.cluster(relieved, Some(order), &none, &may_move), &excesses),
+            excesses => {
+                planner::relieve(&self.cluster(room(relieved), Some(order), &none, &may_move), &excesses)
+            }
         };
         if moves.is_empty() {
             moves = planner::plan(
-                &self.cluster(limit, Some(order), &none, &may_move),
+                &self.cluster(room(limit), Some(order), &none, &may_move),
                 Goals::all(order.tolerance_percent),
             );
         }

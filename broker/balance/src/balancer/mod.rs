@@ -139,6 +139,7 @@ impl Balancer {
         let gates = self.presence.gates(&survey);
         let agenda = goals::Agenda::draw_up(&survey, &self.supervisor, &gates, &mut self.goals, &mut intent);
         let start = batch::choose(&survey, &agenda);
+        restart::follow_returns(&survey, &start, &mut intent);
         let paces = self.pacer.paces(&survey, &start);
 
         let mut elect = supervised.elect.clone();

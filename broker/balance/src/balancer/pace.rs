@@ -15,11 +15,16 @@ use crate::planner::{Move, Reason};
 const SLOW_SHARE: f64 = 0.02;
 const SLOW_REQUESTS_MIN: f64 = 3.0;
 
+/// A pace that rose again at once would make producers suffer every few seconds, which decides their p99.
+const HELD_INTERVALS: u8 = 8;
+
 /// How much of the usual latencies a newer measurement leaves.
 const USUAL_KEPT: f64 = 0.9;
 
 struct BrokerPace {
     steps: u64,
+    /// How many more intervals the pace stays, after it was halved.
+    held: u8,
     judged_at: Duration,
     /// The counters and the number of replicas out of sync at that time.
     latency: Vec<u64>,
@@ -90,6 +95,7 @@ impl Pacer {
             let (latency, out_of_sync) = (&load.produce_latency, out_of_sync.get(&id).copied().unwrap_or(0));
             let pace = self.0.entry(id).or_insert_with(|| BrokerPace {
                 steps: PACE_STEPS / 2,
+                held: 0,
                 judged_at: now,
                 latency: latency.clone(),
                 out_of_sync,
@@ -117,7 +123,9 @@ impl BrokerPace {
                 .for_each(|(usual, recent)| *usual = *usual * USUAL_KEPT + recent);
             self.steps = PACE_STEPS / 2;
         } else if out_of_sync > self.out_of_sync || self.is_slower(&recent) {
-            self.steps = (self.steps / 2).max(1);
+            (self.steps, self.held) = ((self.steps / 2).max(1), HELD_INTERVALS);
+        } else if self.held > 0 {
+            self.held -= 1;
         } else {
             self.steps = (self.steps + 1).min(PACE_STEPS);
         }

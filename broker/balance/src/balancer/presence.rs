@@ -92,6 +92,15 @@ impl Presence {
         absent.map_or(Duration::ZERO, |sighting| now.saturating_sub(sighting.since))
     }
 
+    /// For how long a broker has had its registration. Zero without one, and while it is faulty.
+    pub(super) fn soundness(&self, id: i32, now: Duration) -> Duration {
+        let sound = self
+            .sightings
+            .get(&id)
+            .filter(|sighting| sighting.epoch.is_some() && sighting.faulty_since.is_none());
+        sound.map_or(Duration::ZERO, |sighting| now.saturating_sub(sighting.since))
+    }
+
     /// Whether a broker has been registered, but ill or without one of its disks, for `balancer.heal.delay.ms`.
     pub(super) fn is_broken(&self, id: i32, seen: &Observation) -> bool {
         let since = self.sightings.get(&id).and_then(|sighting| sighting.faulty_since);

@@ -1,27 +1,44 @@
-//! The balancer's part in a rolling restart: it ends the permit to stop, and measures how far replicas are behind.
+//! The balancer's part in a rolling restart: it ends the permit to stop and what an absence has left, and measures how far replicas are behind.
 
 use std::collections::BTreeMap;
 
 use super::meter::Speed;
 use super::presence::Standing;
 use super::survey::Survey;
-use crate::bounds::{LEADER_CHANGES_MAX, USED_PERMIT_DURATION};
-use crate::{Intent, PartitionState, TopicPartition};
+use crate::bounds::{LEADER_CHANGES_MAX, PERMIT_DURATION, URGENT_SETTLE, USED_PERMIT_DURATION};
+use crate::planner::{Move, Reason};
+use crate::stop::time_left;
+use crate::{Intent, PartitionState, Permit, TopicPartition};
 
-/// Removes what has expired, and the permit of a broker that has done its restart. That includes leading its partitions again, once it
+/// Notes the absent brokers that the `starting` moves replace. That note and a maintenance end once their broker has run well for a while.
+pub(super) fn follow_returns(survey: &Survey<'_>, starting: &[Move], intent: &mut Intent) {
+    let (seen, permitted) = (survey.seen, intent.permit.as_ref().map(|permit| permit.broker));
+    let is_back = |id: i32| survey.presence.soundness(id, seen.now) >= seen.config.settle.max(URGENT_SETTLE);
+    intent.maintenance.retain(|id, until| *until > seen.now_ms && (permitted == Some(*id) || !is_back(*id)));
+    intent.replaced.retain(|id| seen.brokers.contains_key(id) && !is_back(*id));
+    for one in starting.iter().filter(|one| one.reason == Reason::Restore) {
+        intent
+            .replaced
+            .extend(one.from.iter().filter(|id| !one.to.contains(id) && survey.standing(**id).is_absent()));
+    }
+}
+
+/// Removes a permit that has expired, and that of a broker that has done its restart. That includes leading its partitions again, once it
 /// has caught up as a whole. Returns the next few of those.
 pub(super) fn follow_permit(survey: &Survey<'_>, intent: &mut Intent) -> Vec<TopicPartition> {
     let seen = survey.seen;
-    intent.maintenance.retain(|_, until| *until > seen.now_ms);
     intent.permit.take_if(|permit| permit.expires_ms <= seen.now_ms);
-    let Some((id, granted_epoch)) = intent.permit.as_ref().map(|permit| (permit.broker, permit.epoch)) else {
+    let Some(&Permit { broker: id, epoch: granted_epoch, expires_ms, .. }) = intent.permit.as_ref() else {
         return Vec::new();
     };
 
     let mut elect = Vec::new();
     let is_over = match seen.brokers.get(&id).and_then(|broker| broker.epoch) {
         None if survey.replica_count(id) == 0 => true,
-        None => granted_epoch.is_some() && survey.presence.absence(id, seen.now) >= USED_PERMIT_DURATION,
+        None => {
+            let age = PERMIT_DURATION.saturating_sub(time_left(expires_ms, seen.now_ms));
+            survey.presence.absence(id, seen.now).min(age) >= USED_PERMIT_DURATION
+        }
         epoch
             if epoch == granted_epoch
                 || !matches!(survey.standing(id), Standing::Running | Standing::Older) =>

@@ -57,7 +57,8 @@ pub(super) fn describe(
         takes_orders: !survey.seen.is_mixed(),
         order: intent.order.clone(),
         is_order_blocked: agenda.is_order_blocked,
-        is_order_cancelled: intent.is_order_cancelled,
+        cancelled: intent.cancelled.clone(),
+        rebalance_percent_max: survey.rebalance_percent_max(),
         moves: supervised.moves.clone(),
         planned,
         advised: by_reason(agenda.advice.iter()),
@@ -232,6 +233,12 @@ fn state(survey: &Survey<'_>, id: i32) -> String {
         Standing::Running if !seen.brokers[&id].is_member => "unregistered".to_owned(),
         Standing::Running if seen.intent.permit.as_ref().is_some_and(|permit| permit.broker == id) => {
             "restarting".to_owned()
+        }
+        Standing::Running if survey.load(id).is_some_and(|load| load.disks.has_offline()) => {
+            "running, a disk is offline".to_owned()
+        }
+        Standing::Running if seen.intent.maintenance.contains_key(&id) => {
+            "running, in maintenance".to_owned()
         }
         Standing::Running => "running".to_owned(),
         Standing::Older => "running, other version".to_owned(),

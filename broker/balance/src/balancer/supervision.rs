@@ -187,7 +187,7 @@ fn fault(
         }
     }
     let slowest = survey.order().map_or(config.bytes_per_second, |order| order.throttle) / PACE_STEPS;
-    let patience =
+    let stall_timeout =
         config.settle.max(URGENT_SETTLE) + Duration::from_secs(FETCHED_AT_ONCE_BYTES / slowest.max(1));
     let why = match partition.adding().find(|id| !partition.isr.contains(id)) {
         Some(id) => (
@@ -200,7 +200,7 @@ fn fault(
         None => ("It waits for the replicas that stay to be in sync.".to_owned(), None),
     };
     match stalled_for {
-        _ if stalled_for >= patience => Some(Fault::Ends(why.0, why.1)),
+        _ if stalled_for >= stall_timeout => Some(Fault::Ends(why.0, why.1)),
         _ if stalled_for >= URGENT_SETTLE => Some(Fault::Waits(why.0)),
         _ => None,
     }

@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use thalweg_config::BalancerMode;
+
 use super::meter::Meter;
 use super::presence::{Presence, Standing};
 use super::{Observation, PlacementLimits};
-use crate::bounds::GROWTH_HORIZON;
+use crate::bounds::{GROWTH_HORIZON, RELIEF_MARGIN_PERCENT};
 use crate::message::{Load, LogLoad};
 use crate::planner::{Broker, Cluster, Partition, Room};
 use crate::{Order, PartitionState};
@@ -88,6 +90,12 @@ impl<'a> Survey<'a> {
 
     pub(super) fn order(&self) -> Option<&'a Order> {
         self.seen.intent.order.as_ref()
+    }
+
+    /// How full a rebalance may make a disk, if the relief would undo more.
+    pub(super) fn rebalance_percent_max(&self) -> Option<u32> {
+        (self.seen.mode() >= BalancerMode::Heal)
+            .then(|| self.seen.config.relief_percent - RELIEF_MARGIN_PERCENT)
     }
 
     pub(super) fn is_leaving(&self, id: i32) -> bool {

@@ -1,4 +1,18 @@
 //! The balancer against a model of a cluster, with the default settings. Each round of the model checks what must always hold.
+//!
+//! The tests here, of the planner and of [`stop`](crate::stop) are named after the rules and traps of other balancers. These have no test of
+//! their own name:
+//! - Planning from old reports, or forgetting the moves of a round, overshoots. The tests of a fill and of a relief count the copies.
+//! - Healing must need no load statistics. No partition of the dead broker's test has traffic.
+//! - A listed replica has not caught up yet. The controller ends a move only by the ISR, and the simulation's audit checks that.
+//! - A run leaves no throttle behind, and the operator's stay as they are: the system test `maintenance`.
+//! - A limit of zero is refused by the range of its setting, which the configuration's tests cover.
+//!
+//! These do not apply:
+//! - Pacing a broker that returns. Its partitions lack a replica until it has caught up, so only the limit on cold reads slows it. Its
+//!   leaderships return last, which the test of a rolling restart checks.
+//! - A short copy of a tiered partition. Each move copies all local segments, so a future leader has its local history.
+//! - Balancing the directories of one broker. No log moves between them, and a broker's fullest directory limits what it takes.
 
 mod model;
 
@@ -95,6 +109,61 @@ fn a_declared_maintenance_suspends_the_clock_and_expires() {
     assert!(model.started.is_empty() && model.status.brokers[0].state.starts_with("in maintenance"));
     model.run(minutes(10));
     assert_eq!(model.counts()[0], 0);
+}
+
+#[test]
+fn a_maintenance_ends_when_its_broker_is_back_so_that_a_later_crash_is_healed() {
+    let mut model = settled("----");
+    model.permit(StopRequest { broker: 0, caller: None, maintenance_seconds: 7200 });
+    for (down, up) in [(30, 2), (30, 6)] {
+        model.stop(0);
+        model.run(minutes(down));
+        model.start(0);
+        model.run(minutes(up));
+    }
+    assert_eq!(model.started, []);
+    model.stop(0);
+    model.run(minutes(25));
+    assert_eq!(model.counts()[0], 0);
+}
+
+#[test]
+fn the_permit_of_a_broker_that_was_down_already_ends_after_a_minute_and_its_maintenance_stays() {
+    let mut model = settled("----");
+    model.stop(0);
+    model.run(minutes(5));
+    model.permit(StopRequest { broker: 0, caller: None, maintenance_seconds: 3600 });
+    model.round();
+    assert!(model.intent.permit.is_some());
+    model.run(minutes(2));
+    assert!(model.intent.permit.is_none() && model.intent.maintenance.contains_key(&0));
+}
+
+#[test]
+fn no_new_broker_leads_much_more_than_its_share_while_several_are_filled() {
+    for racks in ["---", "abc"] {
+        let mut model = settled(racks);
+        racks.chars().for_each(|rack| model.join(rack));
+        model.run_until(|model| {
+            assert!(
+                model.leader_counts()[3..].iter().all(|count| *count <= 6),
+                "{racks}: {:?}",
+                model.leader_counts()
+            );
+            model.counts() == [12; 6]
+        });
+    }
+}
+
+#[test]
+fn a_rebalance_fills_no_disk_that_the_relief_would_empty_again() {
+    let mut model = settled("---");
+    model.join('-');
+    model.fill_disk(3, 72);
+    model.intent.accept(Order { rebalances: true, ..order() }).unwrap();
+    model.run(minutes(30));
+    let copies: usize = model.started.iter().map(|one| one.added().count()).sum();
+    assert_eq!((model.used_percent(3), copies), (75, model.counts()[3]));
 }
 
 #[test]
@@ -209,9 +278,10 @@ fn a_broker_that_returns_after_its_replacement_is_filled_again() {
     let mut model = settled("----");
     model.stop(0);
     model.run(minutes(30));
+    assert_eq!(model.intent.replaced, [0].into());
     model.start(0);
     model.run(minutes(30));
-    assert_eq!(model.counts(), [18; 4]);
+    assert_eq!((model.counts(), model.intent.replaced.len()), (vec![18; 4], 0));
 }
 
 #[test]
@@ -420,6 +490,8 @@ fn the_pace_halves_only_on_the_broker_whose_producers_suffer_and_rises_slowly() 
     let paces = |model: &Model| [0, 1].map(|id| model.status.brokers[id].pace.unwrap() / ((50 << 20) / 16));
     assert_eq!(paces(&model), [8, 16]);
     model.brokers[0].is_slow = false;
+    (0..8).for_each(|_| model.round());
+    assert_eq!(paces(&model), [8, 16]);
     model.round();
     assert_eq!(paces(&model), [9, 16]);
 }
@@ -489,9 +561,9 @@ fn a_decommission_without_room_waits_for_it_and_a_cancellation_ends_its_moves() 
     assert!(model.status.is_order_blocked);
     model.join('-');
     model.run_until(|model| model.is_moving());
-    model.intent.cancel_order();
+    model.intent.cancel(&Order { leaving: [0].into(), ..order() });
     model.round();
-    assert!(!model.is_moving() && model.status.is_order_cancelled);
+    assert!(!model.is_moving() && model.status.cancelled.is_some());
 }
 
 /// Restarts, failovers, late reports and growing partitions. Afterwards the load is steady, and so must the cluster become.

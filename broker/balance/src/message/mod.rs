@@ -53,7 +53,8 @@ pub enum Command {
     /// `()`.
     Order(Order),
     /// `()`.
-    CancelOrder,
+    /// Only the work of the order counts, and not its options.
+    Cancel(Order),
     /// [`StopResponse`](crate::stop::StopResponse).
     MayStop(StopRequest),
     /// `bool`: whether there was a permit or a maintenance for this broker.

@@ -18,7 +18,10 @@ pub struct Status {
     pub order: Option<Order>,
     /// The order has work left for which no broker has room, or no leader exists.
     pub is_order_blocked: bool,
-    pub is_order_cancelled: bool,
+    /// The work that was last cancelled, and has not been ordered again.
+    pub cancelled: Option<Order>,
+    /// How full a rebalance may make a disk, if the balancer would relieve a fuller one.
+    pub rebalance_percent_max: Option<u32>,
     pub moves: Vec<MoveStatus>,
     /// The moves that will follow those in progress.
     pub planned: BTreeMap<Reason, Pending>,

@@ -6,7 +6,7 @@ use thalweg_node_store::StoreError;
 
 use super::membership::Cluster;
 use crate::members::MembersNode;
-use crate::node::{self, path};
+use crate::node::{self, BrokerNode, path};
 
 impl Cluster {
     /// A stopped broker leaves the record at once. A running one gets no new replicas, and leaves the record when it stops.
@@ -22,10 +22,12 @@ impl Cluster {
             let (data, stat) = found.ok_or(UnregistrationError::NotRegistered(id))?;
             let mut record = MembersNode::read(&data)
                 .map_err(|error| UnregistrationError::NotStored(error.to_string()))?;
-            match self.zk.with_retries(|zk| zk.exists(&registration_path, false)).await.map_err(failed)? {
+            match self.zk.with_retries(|zk| zk.get(&registration_path, false)).await.map_err(failed)? {
                 Some(_) if holds_replicas => return Err(UnregistrationError::InUse(id)),
-                Some(running) => {
-                    record.brokers.entry(id).or_default().unregistered_epoch = Some(running.czxid)
+                Some((data, running)) => {
+                    record.brokers.entry(id).or_default().unregistered_epoch = Some(running.czxid);
+                    let registration = node::read::<BrokerNode>(&registration_path, &data);
+                    record.retired.extend(registration.map(|registration| (id, registration.timestamp)));
                 }
                 None if record.brokers.remove(&id).is_some() => {}
                 None if may_be_done => return Ok(()),

@@ -33,7 +33,7 @@ pub(super) async fn unregister(member: &ClusterMember, id: i32) -> Result<(), Un
     let holds_replicas = partitions.any(|partition| partition.placement.replicas.contains(&id));
     let done = member.io.timeout(CONTROLLER_REQUEST_TIMEOUT, cluster.unregister(id, holds_replicas)).await;
     done.map_err(|_elapsed| not_stored("the metadata store did not respond in time"))??;
-    tracing::info!("Unregistered broker {id}. It is a member again if it registers again.");
+    tracing::info!("Unregistered broker {id}. It is a member again if it is restarted.");
     Ok(())
 }
 

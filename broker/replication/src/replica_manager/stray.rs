@@ -11,6 +11,7 @@ use thalweg_engine_core::error::StorageError;
 use thalweg_engine_core::format::topic_id;
 use thalweg_engine_core::id::{PartitionId, TopicPartition};
 use thalweg_engine_core::log::Log;
+use thalweg_engine_core::unit::Offset;
 use thalweg_runtime::{InTurns, detached_call_on, on_all_shards};
 use uuid::Uuid;
 
@@ -45,6 +46,8 @@ pub struct FoundLog {
     pub name: TopicPartition,
     /// The leader epoch of the last role that this process has been given for it.
     pub role_epoch: Option<i32>,
+    /// The leader epoch of its last record, and its high watermark. None if it has never had a record.
+    pub reach: Option<(i32, i64)>,
 }
 
 impl ReplicaManager {
@@ -75,11 +78,15 @@ impl ReplicaManager {
             async move {
                 let mut found = Vec::new();
                 let mut note = |log: Option<Rc<Log>>| {
-                    found.extend(log.filter(|log| is_wanted(&there, log)).map(|log| FoundLog {
-                        id: log.id(),
-                        name: log.name().clone(),
-                        role_epoch: there.role_epoch(log.id()),
-                    }));
+                    found.extend(
+                        log.filter(|log| is_wanted(&there, log)).map(|log| FoundLog {
+                            id: log.id(),
+                            name: log.name().clone(),
+                            role_epoch: there.role_epoch(log.id()),
+                            reach: (log.end() > Offset::ZERO)
+                                .then(|| (log.last_epoch(), log.high_watermark().get())),
+                        }),
+                    );
                 };
                 match &*among {
                     Some(ids) => {

@@ -139,7 +139,7 @@ fn only_running_brokers_count_while_a_kafka_broker_runs_or_holds_replicas() {
 }
 
 #[test]
-fn an_unregistered_broker_gets_no_replicas_until_it_registers_again() {
+fn an_unregistered_broker_gets_no_replicas_until_it_restarts() {
     on_each_store(|mode| {
         let rig = Rig::new(mode);
         rig.create("t", 1);
@@ -155,7 +155,15 @@ fn an_unregistered_broker_gets_no_replicas_until_it_registers_again() {
         assert_eq!(rig.create_with_factor("u", 2), Err(InvalidReplicationFactor), "although it runs");
         rig.write(&[Op::delete(path::broker(2))]);
         assert_eq!(rig.unregister(2), Err(BrokerIdNotRegistered));
-        rig.visit(2);
+        rig.register(2, &BrokerNode::new(&[], None, 0));
+        assert_eq!(
+            rig.create_with_factor("u", 2),
+            Err(InvalidReplicationFactor),
+            "it had only lost its session"
+        );
+        rig.write(&[Op::delete(path::broker(2))]);
+        rig.register(2, &BrokerNode::new(&[], None, 1));
+        rig.write(&[Op::delete(path::broker(2))]);
         assert_eq!(rig.create_with_factor("u", 2), Ok(()));
     });
 }

@@ -109,6 +109,20 @@ pub async fn a_dead_broker_is_replaced_across_a_failover_and_filled_again_with_t
     check::balancer_rests(&stage.cluster).await;
     assert_eq!(stage.cluster.balancer.copies.get() - before, held + stage.replicas_on(1));
     assert_eq!(stage.status().await.phase, Phase::Steady);
+    assert_eq!(stage.strays(), [], "its former logs are deleted");
+}
+
+pub async fn a_replaced_broker_keeps_a_log_whose_records_it_cannot_find_elsewhere(mut stage: Stage) {
+    let partition = stage.partition(&[1, 2]).await;
+    stage.write(&partition).await;
+    stage.cluster.stop(1).await;
+    stage.wait_until_empty(1).await;
+    let holders = stage.cluster.observer.replicas(&partition);
+    holders.iter().for_each(|id| stage.cluster.kill(*id));
+    stage.cluster.start(1);
+    let is_kept = || stage.strays().iter().any(|(broker, name)| *broker == 1 && name.contains("t-0"));
+    assert!(stage.cluster.within_ms(60_000, is_kept).await, "the log is not set aside");
+    holders.iter().for_each(|id| stage.cluster.start(*id));
 }
 
 pub async fn a_rolling_restart_with_permits_keeps_the_minimum_and_copies_nothing(mut stage: Stage) {

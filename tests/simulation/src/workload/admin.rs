@@ -137,7 +137,7 @@ pub async fn direct_balancer(workload: Rc<Workload>) {
         let broker = cluster.any_broker();
         match cluster.random(|prng| prng.below(8)) {
             0..=2 => _ = client.command::<()>(Command::Order(rebalance())).await,
-            3 => _ = client.command::<()>(Command::CancelOrder).await,
+            3 => _ = client.command::<()>(Command::Cancel(rebalance())).await,
             4 => {
                 let _unknown = client.command::<()>(Command::SetPaused(true)).await;
                 cluster.sleep_between_ms(0, 2_000).await;

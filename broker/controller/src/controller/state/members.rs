@@ -53,6 +53,11 @@ impl State {
             (*id, Member { unregistered_epoch, ..Member::of(&broker.node) })
         });
         self.members.record.brokers = stopped.chain(running).collect();
+        let brokers = &self.brokers;
+        self.members
+            .record
+            .retired
+            .retain(|id, started| brokers.get(id).is_none_or(|broker| broker.node.timestamp == *started));
         self.update_internal_topic_records();
     }
 
@@ -61,10 +66,12 @@ impl State {
         partitions.any(|partition| partition.assigned.replicas.contains(&id))
     }
 
-    /// Whether a broker was unregistered, and has not registered again since.
+    /// Whether a broker was unregistered, and has not restarted since.
     fn is_unregistered(&self, id: i32) -> bool {
-        let epoch = self.members.record.brokers.get(&id).and_then(|member| member.unregistered_epoch);
-        epoch.is_some_and(|epoch| self.brokers.get(&id).is_none_or(|broker| broker.epoch == epoch))
+        let (record, running) = (&self.members.record, self.brokers.get(&id));
+        let epoch = record.brokers.get(&id).and_then(|member| member.unregistered_epoch);
+        epoch.is_some_and(|epoch| running.is_none_or(|broker| broker.epoch == epoch))
+            || running.is_some_and(|broker| record.retired.get(&id) == Some(&broker.node.timestamp))
     }
 
     /// Whether the rules are those of Kafka 3.2, whose brokers may become the controller.

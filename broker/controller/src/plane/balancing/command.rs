@@ -51,9 +51,9 @@ impl Term {
             Command::Order(order) => {
                 message::encode(&self.change(|intent| intent.accept(order).map_err(invalid)).await?)
             }
-            Command::CancelOrder => {
+            Command::Cancel(work) => {
                 self.change(|intent| {
-                    intent.cancel_order();
+                    intent.cancel(&work);
                     Ok(())
                 })
                 .await?;

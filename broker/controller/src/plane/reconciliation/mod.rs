@@ -7,9 +7,10 @@
 //! deletions that it has missed -> logs that the image does not assign to it -> their nodes in the store -> `verdict`
 //! ```
 //! Invariants: the image may be partial or outdated, so it only selects the logs to look at, and the store decides. A log is deleted
-//! only if the store says so of its topic id. Any other log that is not this broker's is renamed to `-stray`.
+//! only if the store says so of its topic id, or if this broker was `replaced`. Any other log that is not this broker's is renamed to `-stray`.
 
 mod missed;
+mod replaced;
 mod verdict;
 
 use std::cell::{Cell, RefCell};
@@ -24,13 +25,14 @@ use thalweg_replication::{FoundLog, ReplicaManager, RoleChange, StrayReason};
 use thalweg_runtime::{CONTROLLER_SHARD, InTurns, detached_call_on, join_in_batches};
 
 pub(super) use self::missed::delete_logs as finish_missed_deletions;
+use self::replaced::Successors;
 use self::verdict::{Stored, Verdict};
 use super::member::ClusterMember;
 use crate::bounds::{
     LOGS_RECONCILED_AT_ONCE, RECONCILIATION_BACKOFF, RECONCILIATION_DELAY, RECONCILIATION_WAIT_MAX,
 };
 use crate::cluster::Cluster;
-use crate::node::path;
+use crate::node::{StateNode, path};
 
 /// The logs that are to be looked at.
 #[derive(Default)]
@@ -93,7 +95,13 @@ pub(super) async fn set_aside_former_logs(
     cluster: &Cluster,
     replicas: &Rc<ReplicaManager>,
 ) {
-    let round = Round { pending: &member.reconciliation, cluster, replicas, repeated: &BTreeSet::new() };
+    let round = Round {
+        pending: &member.reconciliation,
+        cluster,
+        replicas,
+        repeated: &BTreeSet::new(),
+        successors: None,
+    };
     let _repeated_after_the_registration = round.reconcile(replicas.unassigned_logs(None).await).await;
 }
 
@@ -121,7 +129,13 @@ pub(super) async fn run(member: Rc<ClusterMember>) {
         }
         suspects.extend(&unfinished);
         let logs = replicas.unassigned_logs((!checks_all).then_some(suspects)).await;
-        let round = Round { pending, cluster, replicas: &replicas, repeated: &unfinished };
+        let successors = match !logs.is_empty() && (checks_all || !unfinished.is_empty()) {
+            true => {
+                Box::pin(Successors::read(&member, cluster.session(), cluster.id())).await.unwrap_or_default()
+            }
+            false => None,
+        };
+        let round = Round { pending, cluster, replicas: &replicas, repeated: &unfinished, successors };
         unfinished = round.reconcile(logs).await;
         if checks_all {
             pending.broker_epoch.set(broker_epoch);
@@ -137,6 +151,7 @@ struct Round<'a> {
     replicas: &'a Rc<ReplicaManager>,
     /// The logs that the previous round has left unfinished. Their failures are not logged again.
     repeated: &'a BTreeSet<PartitionId>,
+    successors: Option<Successors<'a>>,
 }
 
 impl Round<'_> {
@@ -176,11 +191,26 @@ impl Round<'_> {
         // A store that was restored from a backup ends all registrations.
         let has_followed =
             self.cluster.broker_epoch().is_some_and(|now| self.pending.broker_epoch.get() == Some(now));
-        let verdict =
-            |(log, state)| Verdict::of(self.cluster.id(), log, &topic, &Stored::parse(state), has_followed);
-        // This broker may have confirmed the deletion while the log's directory was offline. No change of the image follows then.
-        let pending = |verdict| if is_marked && verdict == Verdict::Keep { Verdict::Later } else { verdict };
-        Ok(logs.iter().zip(states).map(verdict).map(pending).collect())
+        let verdict = async |(log, state)| {
+            let state = Stored::parse(state);
+            match (Verdict::of(self.cluster.id(), log, &topic, &state, has_followed), state) {
+                // This broker may have confirmed the deletion while the log's directory was offline. No change of the image follows then.
+                (Verdict::Keep, _) if is_marked => Verdict::Later,
+                (stray @ Verdict::SetAside(StrayReason::NotAssigned(_)), Stored::Present(state)) => {
+                    self.verdict_of_successors(log, &state).await.unwrap_or(stray)
+                }
+                (verdict, _) => verdict,
+            }
+        };
+        Ok(join_in_batches(logs.iter().zip(states).map(verdict), LOGS_RECONCILED_AT_ONCE).await)
+    }
+
+    /// None if the log is a stray. A leader that cannot tell is asked once more.
+    async fn verdict_of_successors(&self, log: &FoundLog, state: &StateNode) -> Option<Verdict> {
+        match Box::pin(self.successors.as_ref()?.have(log, state)).await {
+            Ok(are_complete) => are_complete.then_some(Verdict::Delete { leader_epoch: state.leader_epoch }),
+            Err(_) => (!self.repeated.contains(&log.id)).then_some(Verdict::Later),
+        }
     }
 
     /// Returns whether the log needs no further attention.
