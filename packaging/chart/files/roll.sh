@@ -24,6 +24,23 @@ named() { echo "$pods" | awk -v pattern="^($1)\$" '($2 " " $3) ~ pattern { print
 not_ready() { echo "$pods" | awk '$3 != "ready" { print $1 }'; }
 describe() { echo "$pods" | awk -v name="$1" '$1 == name { print $1 ", which is " $3 }'; }
 
+# Sets `broken` to the outdated pods that an update may have to repair. While a current pod is not ready, the template may be the cause,
+# and may be why the others are not.
+note_broken() {
+  broken=$(named 'outdated (unscheduled|down|starting|unready)')
+  is_template_sound || broken=$(named 'outdated (unscheduled|down)')
+}
+is_template_sound() { [ "$(named 'current .*')" = "$(named 'current ready')" ]; }
+
+# The outdated pods in these states that may get the template. One that has failed since the update began keeps its own, with which it
+# restarts, until all pods that have the new one are ready.
+repairable() { # STATES
+  local pod
+  for pod in $(named "outdated ($1)"); do
+    if is_template_sound || echo "$broken" | grep -qx "$pod"; then echo "$pod"; fi
+  done
+}
+
 replace() { # POD REASON
   say "Replacing $1: $2."
   kube delete pod "$1" --wait=false >/dev/null
@@ -37,7 +54,7 @@ etcd_step() {
   look "$NAME-etcd" etcd || return 1
   [ -n "$(named 'outdated .*')$is_rolling" ] || return 0
   is_rolling=yes
-  for pod in $(named 'outdated (unscheduled|down|starting|unready)'); do
+  for pod in $(repairable 'unscheduled|down|starting|unready'); do
     etcd_serves "$pod" || { replace "$pod" "it does not serve"; return 1; }
   done
   for pod in $(not_ready); do say "Waiting for $(describe "$pod")."; return 1; done
@@ -54,6 +71,8 @@ etcd_step() {
 
 roll_etcd() {
   is_rolling=''
+  until look "$NAME-etcd" etcd; do sleep 2; done
+  note_broken
   until etcd_step; do sleep 2; done
 }
 
@@ -73,12 +92,21 @@ replace_if_allowed() { # POD...
 
 is_controller() { timeout 5 wget -qO- "http://$(host_of "$1"):9405/metrics" 2>/dev/null | grep -x 'thalweg_active_controller 1' >/dev/null; }
 
+# Whether a pod had no node when this Job began, and its replicas are on other brokers. If no pod shows that the current template can
+# run, only one such pod is tolerated.
+is_restored() { # POD
+  echo "$nodeless" | grep -qx "$1" && named '.* (unscheduled|terminating)' | grep -x "$1" >/dev/null || return 1
+  [ -n "$(named 'current ready')" ] || [ "$(not_ready)" = "$1" ] || return 1
+  brokers_in 'down .* 0' | grep -x "${1##*-}" >/dev/null
+}
+
 # A broker that does not come back holds the update, because the new template may be the cause. One that had lost its node before
 # does not, and the cluster decides whether it can do without a second one.
 brokers_are_back() {
   local pod
   for pod in $(not_ready); do
     echo "$absent" | grep -qx "$pod" && named '.* (unscheduled|terminating)' | grep -x "$pod" >/dev/null && continue
+    is_restored "$pod" && continue
     say "Waiting for $(describe "$pod")."
     return 1
   done
@@ -88,14 +116,14 @@ broker_step() {
   local pod next=''
   look "$NAME" broker || return 1
   # The update may be what these need.
-  for pod in $(named 'outdated (unscheduled|down)'); do replace "$pod" "it does not run"; return 1; done
+  for pod in $(repairable 'unscheduled|down'); do replace "$pod" "it does not run"; return 1; done
   # shellcheck disable=SC2046
-  ! replace_if_allowed $(named 'outdated unready') || return 1
+  ! replace_if_allowed $(repairable unready) || return 1
   for pod in $(named 'outdated starting'); do
     say "Waiting for $pod, which may be recovering its logs. If it needs the update in order to start, delete it."
     return 1
   done
-  [ -n "$(named 'outdated (ready|unready)')" ] || return 0
+  [ -n "$(named 'outdated (ready|unready|down)')" ] || return 0
   brokers_are_back || return 1
   # The controller goes last, so that it fails over only once.
   for pod in $(named 'outdated ready'); do is_controller "$pod" || next="$next $pod"; done
@@ -108,6 +136,8 @@ roll_brokers() {
   until look "$NAME" broker; do sleep 2; done
   # A current pod without a node does not count, because its template may be what no node can run.
   absent=$(named 'outdated (unscheduled|terminating|unready)')
+  note_broken
+  nodeless=$(named '.* (unscheduled|terminating)')
   until broker_step; do sleep 2; done
 }
 

@@ -18,7 +18,22 @@ empty_leaving_brokers() {
   say "Moving all replicas off the brokers from $REPLICAS on."
   # shellcheck disable=SC2046
   decommission $(seq "$REPLICAS" $((running - 1))) ||
-    die "The brokers could not be emptied, so their pods stay. Remove the cause above and repeat the upgrade, or keep replicas=$running."
+    die "The brokers could not be emptied, so their pods stay. Remove the cause above, such as a topic with more than $REPLICAS \
+replicas, and repeat the upgrade, or keep replicas=$running. After a refused rollback, first run: helm rollback $NAME REVISION, \
+with the revision that helm history lists as deployed."
+}
+
+# Undoes a scale-down that was given up. An unregistered broker is a member again after a restart.
+keep_remaining_brokers() {
+  local id
+  for id in $(brokers_in 'leaving .*'); do
+    [ "$id" -lt "$REPLICAS" ] || continue
+    say "Broker $id stays, so its decommission is cancelled."
+    admin decommission "$id" --cancel || true
+  done
+  for id in $(brokers_in 'unregistered .*'); do
+    [ "$id" -ge "$REPLICAS" ] || replace "$NAME-$id" "it stays, and has to be a member again"
+  done
 }
 
 # An emptied broker that restarts before its pod is deleted is a member again. Its claim, which is kept, shows that it has existed.
@@ -41,6 +56,6 @@ retire_former_brokers() {
 stop_all_brokers() {
   kube delete statefulset "$NAME" --cascade=orphan --ignore-not-found --wait=false
   while [ -n "$(kube get statefulset "$NAME" --ignore-not-found -o name)" ]; do sleep 1; done
-  # shellcheck disable=SC2046
-  kube delete pods $(seq 0 $((REPLICAS - 1)) | sed "s/^/$NAME-/") --grace-period=10 --ignore-not-found --wait=false
+  # After a refused scale-down, there are more pods than REPLICAS.
+  kube delete pods -l "app.kubernetes.io/name=$NAME" --grace-period=10 --ignore-not-found --wait=false
 }

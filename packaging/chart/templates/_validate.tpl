@@ -9,6 +9,7 @@
 {{- if lookup "v1" "ServiceAccount" .Release.Namespace "default" -}}
   {{- include "thalweg.validateSecrets" . -}}
   {{- include "thalweg.validateKinds" . -}}
+  {{- include "thalweg.validateClaims" . -}}
   {{- include "thalweg.validateFixed" (dict "root" . "name" .Release.Name "values" .Values "path" "") -}}
   {{- include "thalweg.validateFixed" (dict "root" . "name" (print .Release.Name "-etcd") "values" .Values.etcd "path" "etcd.") -}}
 {{- end -}}
@@ -251,6 +252,20 @@ hooks: {kubectlImage: string, nodeSelector: map, tolerations: list}
     {{- if and $.path (eq .name "MEMBERS") (ne (int .value) (int $.values.replicas)) -}}
       {{- fail (printf "etcd.replicas cannot change, because the chart adds and removes no members. Set it to %s." .value) -}}
     {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- end }}
+
+{{/* Without its StatefulSet, no hook can move replicas off the volumes that an earlier release has left. */}}
+{{- define "thalweg.validateClaims" -}}
+{{- if not (lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name) -}}
+  {{- $needed := 0 -}}
+  {{- range (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "").items -}}
+    {{- $ordinal := trimPrefix (printf "data-%s-" $.Release.Name) .metadata.name -}}
+    {{- if and (ne $ordinal .metadata.name) (regexMatch "^[0-9]+$" $ordinal) }}{{ $needed = max $needed (add1 (int $ordinal)) }}{{ end -}}
+  {{- end -}}
+  {{- if gt (int $needed) (int .Values.replicas) -}}
+    {{- fail (printf "The claim data-%s-%d may hold replicas. Install with replicas=%d, and scale down afterwards. Delete a claim only if its broker has been retired." .Release.Name (sub $needed 1) $needed) -}}
   {{- end -}}
 {{- end -}}
 {{- end }}

@@ -29,7 +29,7 @@ subjects:
 {{- $prepare := dict "name" "prepare" "events" "pre-upgrade,pre-rollback" "scripts" (list "users.sh" "scale.sh") }}
 {{- $_ := set $prepare "run" "check_users; empty_leaving_brokers" }}
 {{- $update := dict "name" "update" "events" "post-install,post-upgrade,post-rollback" "scripts" (list "users.sh" "scale.sh" "roll.sh") }}
-{{- $_ := set $update "run" "check_users; roll_etcd; roll_brokers; check_subject; set_users; await_pods; retire_former_brokers" }}
+{{- $_ := set $update "run" "check_users; roll_etcd; roll_brokers; check_subject; set_users; keep_remaining_brokers; await_pods; retire_former_brokers" }}
 {{- $stop := dict "name" "stop" "events" "pre-delete" "scripts" (list "scale.sh") "run" "stop_all_brokers" }}
 {{- range $hook := list $prepare $update $stop }}
 {{- /* The last one must also run if a Secret is gone. */}}

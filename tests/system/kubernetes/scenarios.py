@@ -221,8 +221,21 @@ def an_update_goes_on_without_a_broker_whose_replicas_are_restored(release: Rele
     expect("all other pods are updated", sorted(release.deleted_since(before)) == sorted(before), release.deleted_since(before))
     expect("the old authority is refused", served(release, "certificates.old") == {False} and served(release) == {True},
            "other results")
+    release.upgrade()
+    expect("a second Job does not wait for the pod either", "has not waited for thalweg-3" in release.log_of("update"),
+           release.log_of("update"))
     release.kubectl("uncordon", node)
     release.await_ready(brokers=4)
+
+
+def a_scale_down_that_is_given_up_leaves_all_brokers_members(release: Release) -> None:
+    before = release.pods()
+    release.tool("decommission 3 --execute")
+    release.upgrade()
+    expect("only the unregistered broker has restarted", release.deleted_since(before) == ["thalweg-3"], release.pods())
+    release.await_ready(brokers=4)
+    release.await_true("it is filled again", lambda: any(
+        one["id"] == 3 and one["replicas"] for one in json.loads(release.tool("balancer --json"))["brokers"]))
 
 
 def the_watch_notices_a_partition_below_its_minimum(release: Release, traffic: Traffic) -> None:
@@ -235,6 +248,20 @@ def the_watch_notices_a_partition_below_its_minimum(release: Release, traffic: T
     for pod in victims:
         pod.is_held = False
     release.await_ready()
+
+
+def a_broker_that_crashes_during_a_broken_update_keeps_its_template(release: Release, _traffic: Traffic) -> None:
+    before, job = release.pods(), release.job("update")
+    upgrade = release.start(rf"exec {release.helm_upgrade.strip()} --set 'settings.num\.partitions=many'")
+    release.await_job(job, "(?s)Replacing.*which is down")
+    victim = next(pod for pod in release.brokers() if pod in before.values())
+    release.crash(victim)
+    time.sleep(2 * PATIENCE_S)
+    victim.is_held = False
+    expect("only the first broker has the template", len(release.deleted_since(before)) == 1, release.deleted_since(before))
+    upgrade.terminate()
+    upgrade.wait()
+    release.shell("helm rollback thalweg -n kafka --timeout 3m")
 
 
 def two_empty_etcd_members_wait_until_a_snapshot_is_restored(release: Release, traffic: Traffic) -> None:
@@ -253,6 +280,9 @@ def two_empty_etcd_members_wait_until_a_snapshot_is_restored(release: Release, t
     expect("they found no second etcd", not any((pod.volumes.paths["data"] / "data").exists() for pod in empty),
            "a data directory")
     release.shell(restore)
+    said = release.upgrade(code=1)
+    expect("a release with fewer brokers than claims is refused", "Install with replicas=4" in said, said)
+    release.kubectl("delete", "pvc", "data-thalweg-3")
     release.upgrade()
     run(program("thalweg-loadgen"), "verify", "--ledger", traffic.ledger, *release.client)
 
@@ -268,6 +298,7 @@ UNDER_LOAD = (
     a_broken_update_spares_a_starting_broker_then_stops_one_and_is_rolled_back,
     a_new_broker_is_filled_and_restarts_no_other,
     an_update_goes_on_without_a_broker_whose_replicas_are_restored,
+    a_scale_down_that_is_given_up_leaves_all_brokers_members,
     a_scale_down_empties_the_broker_first_or_is_refused,
 )
 
@@ -283,6 +314,7 @@ def run_all(cluster: Cluster) -> None:
         traffic.check()
         release.say(scenario.__name__.replace("_", " "))
     release.say(traffic.verify())
-    for last in (the_watch_notices_a_partition_below_its_minimum, two_empty_etcd_members_wait_until_a_snapshot_is_restored):
+    for last in (the_watch_notices_a_partition_below_its_minimum, a_broker_that_crashes_during_a_broken_update_keeps_its_template,
+                 two_empty_etcd_members_wait_until_a_snapshot_is_restored):
         last(release, traffic)
         release.say(last.__name__.replace("_", " "))
