@@ -1,11 +1,12 @@
 """Three brokers with one shard each, under any control plane."""
 
+import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, redirect_stdout
 from pathlib import Path
 
-from system.harness.broker import free_port
+from system.harness.broker import HarnessError, free_port, program
 from system.harness.cluster import Cluster
 from system.harness.node import Broker
 from system.harness.store import Store, connection, members
@@ -14,6 +15,8 @@ from system.kraft.deployment import Deployment, Layout
 
 BROKERS = 3
 DEADLINE_S = 3600
+# No disk is too full to take replicas.
+ANY_DISK: dict[str, object] = {"balancer.disk.relief.percent": 98, "balancer.disk.limit.percent": 99}
 
 
 class IdleCluster(Cluster[Broker]):
@@ -26,6 +29,13 @@ class IdleCluster(Cluster[Broker]):
         running = {broker.id for broker in self.present()}
         self.wait("the ISRs are the running replicas", lambda view: view.brokers == running and partitions == sum(
             one.leader in running and one.in_sync == one.replicas & running for one in view.partitions))
+
+    def tool(self, *words: str) -> str:
+        command = [program("thalweg"), *words, "--bootstrap-server", self.addresses[0]]
+        done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=DEADLINE_S)
+        if done.returncode:
+            raise HarnessError(f"thalweg {' '.join(words)} failed: {done.stderr.strip()}")
+        return done.stdout
 
     def controller(self) -> Broker:
         """The broker that takes admin requests."""

@@ -2,14 +2,13 @@
 
 import argparse
 import json
-import subprocess
 import time
 from pathlib import Path
 from typing import Any
 
-from bench.changes.cluster import BROKERS, DEADLINE_S, IdleCluster, on_store
+from bench.changes.cluster import ANY_DISK, BROKERS, DEADLINE_S, IdleCluster, on_store
 from system.harness import broker
-from system.harness.broker import HarnessError, Load, program
+from system.harness.broker import HarnessError, Load
 from system.harness.etcd import Etcd
 from system.harness.operation import is_settled
 from system.harness.view import View, create_topic
@@ -20,17 +19,11 @@ SHARE = REPLICAS / (BROKERS + 1)
 WARMUP_S = 2
 PRELOAD_MB_S = 20
 COPIED_TARGET, P99_TARGET = 1.2, 2.0
-# No disk is too full to take replicas.
-SETTINGS: dict[str, object] = {"min.insync.replicas": 2, "balancer.settle.ms": 1000, "balancer.disk.relief.percent": 98,
-                               "balancer.disk.limit.percent": 99, "metrics.kafka.names.enable": "true"}
+SETTINGS = ANY_DISK | {"min.insync.replicas": 2, "balancer.settle.ms": 1000, "metrics.kafka.names.enable": "true"}
 
 
 def balancer(cluster: IdleCluster, action: str) -> Any:
-    command = [program("thalweg"), "balancer", action, "--json", "--bootstrap-server", cluster.addresses[0]]
-    done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=DEADLINE_S)
-    if done.returncode:
-        raise HarnessError(f"thalweg balancer {action} failed: {done.stderr.strip()}")
-    return json.loads(done.stdout)
+    return json.loads(cluster.tool("balancer", action, "--json"))
 
 
 def traffic(cluster: IdleCluster) -> tuple[float, float]:

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from multiprocessing.connection import Connection
 from pathlib import Path
 
-from bench.changes.cluster import BROKERS, DEADLINE_S, IdleCluster, on_store, under_kraft
+from bench.changes.cluster import ANY_DISK, BROKERS, DEADLINE_S, IdleCluster, on_store, under_kraft
 from system.harness import wire
 from system.harness.broker import HarnessError, events, free_port
 from system.harness.etcd import Etcd
@@ -22,6 +22,7 @@ from system.harness.view import REQUEST_TIMED_OUT
 PLANES = ("etcd", "zookeeper", "kraft")
 TARGET_MS = 20
 TOPICS_PER_CREATION = 500
+FILLED_MAX = 1000
 PING_INTERVAL_S = 0.001
 CREATE_PARTITIONS, INCREMENTAL_ALTER_CONFIGS = 37, 44
 TOPIC, BROKER = 2, 4
@@ -111,8 +112,8 @@ def create(broker: Broker, names: Sequence[str]) -> None:
     ask(broker, wire.CREATE_TOPICS, 2, topics + TIMEOUT + b"\0", topic_error)
 
 
-def alter(broker: Broker, kind: int, name: str, key: str) -> None:
-    resource = bytes([kind]) + wire.string(name) + wire.array([wire.string(key) + b"\0" + wire.string("86400000")])
+def alter(broker: Broker, kind: int, name: str, key: str, value: str = "86400000") -> None:
+    resource = bytes([kind]) + wire.string(name) + wire.array([wire.string(key) + b"\0" + wire.string(value)])
     ask(broker, INCREMENTAL_ALTER_CONFIGS, 0, wire.array([resource]) + b"\0",
         lambda r: (r.i16(), r.string(), r.i8(), r.string())[0])
 
@@ -140,14 +141,34 @@ def changes(cluster: IdleCluster, topics: int, has_controller: bool) -> Iterator
     title = "the controller is killed" if has_controller else "a broker is killed"
     yield Change(title, then_settle(controller.kill), controller)
     yield Change("it starts and joins every ISR", then_settle(controller.start), controller)
+    if has_controller:
+        yield from balancing(cluster)
+
+
+def balancing(cluster: IdleCluster) -> Iterator[Change]:
+    def look() -> None:
+        for words in (["top"], ["balancer"], ["may-stop", "1", "--wait", "600"], ["may-stop", "1", "--cancel"]):
+            cluster.tool(*words)
+
+    def fill() -> None:
+        spare.start()
+        alter(cluster.controller(), BROKER, "", "balancer.settle.ms", "1000")
+        cluster.wait("the fill is under way", lambda view: sum(spare.id in one.in_sync for one in view.partitions) >= filled)
+        began = time.monotonic()
+        cluster.tool("balancer", "pause")
+        print(f"the pause took {time.monotonic() - began:.1f} s", file=sys.stderr, flush=True)
+
+    spare, filled = cluster.brokers[-1], min(FILLED_MAX, len(cluster.wait("there is a view", lambda _: True).partitions) // 2)
+    yield Change("`top`, `balancer` and `may-stop`", look)
+    yield Change(f"the balancer moves {filled:,} replicas to a fourth broker", fill)
 
 
 def cluster_of(options: argparse.Namespace, home: Path) -> AbstractContextManager[IdleCluster]:
     if options.plane == "kraft":
         return under_kraft(home)
     if options.plane == "etcd":
-        return on_store(home, Etcd(home, 1, options.etcd_version))
-    return on_store(home, ZooKeeper(home, free_port(), tick_ms=2000, java_options=["-Xmx1g"]))
+        return on_store(home, Etcd(home, 1, options.etcd_version), ANY_DISK, spares=1)
+    return on_store(home, ZooKeeper(home, free_port(), tick_ms=2000, java_options=["-Xmx1g"]), ANY_DISK, spares=1)
 
 
 def measure(options: argparse.Namespace, home: Path) -> str:
