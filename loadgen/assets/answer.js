@@ -121,6 +121,7 @@ function addAnswer(kit, parent, answer, index) {
   }
   box.style.setProperty("--columns", findings.children.length);
   if (answer.doubts.length) make(box, "p", answer.doubts.join(" "), "warn");
+  if (answer.baseline) make(box, "p", answer.baseline, "comparison");
   const blocks = make(box, "div", undefined, "blocks");
   for (const { title, lines } of answer.blocks) {
     const block = make(blocks, "div");

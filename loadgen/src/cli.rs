@@ -13,6 +13,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use crate::compare::CompareOptions;
 use crate::compress::Codec;
 use crate::driver::DriverChoice;
+use crate::gate::Limits;
 use crate::merge::MergeOptions;
 use crate::page::ReportOptions;
 use crate::payload::{Delimiter, PayloadFile, Sizes, Source};
@@ -37,7 +38,7 @@ pub enum Command {
     Compare(CompareOptions),
     /// Add up the results of instances that ran at the same time, histograms included
     Merge(MergeOptions),
-    /// Write stored runs and sweeps as one HTML page, and print a summary
+    /// Write stored runs and sweeps as one HTML page or as CSV, and print a summary
     Report(ReportOptions),
     /// Read back the acknowledged records in a ledger, and verify every byte
     Verify(VerifyOptions),
@@ -130,7 +131,7 @@ pub struct RunOptions {
     pub acks: Acks,
     #[arg(long, value_enum, default_value = "none")]
     pub compression: Codec,
-    /// Number of distinct record keys, used round-robin; 0 for no keys
+    /// Number of distinct record keys, used round-robin on every partition; 0 for no keys. With --keyed, keys select the partitions
     #[arg(long, default_value_t = 0)]
     pub keys: u64,
     /// Send as the Java producer does: random keys select the partitions, each partition has its own batch, and
@@ -165,6 +166,10 @@ pub struct RunOptions {
     /// How long to wait for responses after the last send
     #[arg(long, default_value = "10s", value_parser = units::duration)]
     pub drain: Duration,
+    /// Stop and fail once the producers have written this many bytes of batches, over all repeats. A run also stops before it
+    /// fills the disk of a broker that reports its free space
+    #[arg(long, value_name = "SIZE", value_parser = units::bytes)]
+    pub max_bytes: Option<u64>,
     /// Number of consecutive measurements, each with its own warm-up
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub repeats: u32,
@@ -196,7 +201,7 @@ pub struct RunOptions {
     /// As --commit, in a group of this name, which is kept and which other instances can share
     #[arg(long, value_name = "NAME", conflicts_with_all = ["replay", "lag", "share_group", "verify"])]
     pub group: Option<String>,
-    /// How often each member commits; 0 commits after every fetch [default: 1s]
+    /// How often each member commits; 0 commits as often as the coordinator responds [default: 1s]
     #[arg(long, value_parser = units::duration)]
     pub commit_interval: Option<Duration>,
 
@@ -230,6 +235,9 @@ pub struct RunOptions {
     /// Abort every N-th transaction; 0 for none
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub abort_every: u64,
+
+    #[command(flatten)]
+    pub limits: Limits,
 
     /// Show a live screen while it runs; q ends it early and prints the summary
     #[arg(long)]

@@ -13,6 +13,7 @@ extern crate thalweg_loadgen_traffic;
 pub mod answer;
 pub mod cli;
 pub mod compare;
+pub mod gate;
 pub mod merge;
 pub mod observer;
 pub mod output;
@@ -28,7 +29,7 @@ pub mod verify;
 pub mod warnings;
 
 pub use thalweg_loadgen_traffic::{
-    access, audit, batch, buckets, catch_up, clock, cluster, compress, connection, consumer, driver,
+    access, audit, batch, buckets, budget, catch_up, clock, cluster, compress, connection, consumer, driver,
     fake_broker, host, interrupts, leaders, ledger, log_reader, measured, over_time, pace, pause, payload,
     plan, producer, prometheus, route, stats, text_file, units, wire, worker,
 };

@@ -1,5 +1,5 @@
 //! `thalweg-loadgen`: parses the command line and runs the command. The exit code is 0 for success, 1 for a
-//! run with failures, and 2 if the run could not be performed.
+//! run with failures, 2 if the run could not be performed, and 3 if a gate is undecided.
 
 use std::io::{self, Write as _};
 use std::process::ExitCode;
@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory, FromArgMatches};
 use thalweg_loadgen::cli::{Cli, Command, FakeBrokerOptions};
 use thalweg_loadgen::fake_broker::{FakeBroker, Script};
+use thalweg_loadgen::gate::Verdict;
 use thalweg_loadgen::run::RunError;
 use thalweg_loadgen::{compare, merge, page, report, run, sweep, verify};
 
@@ -17,16 +18,15 @@ fn main() -> ExitCode {
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let outcome = match cli.command {
         Command::Run(options) => run::run(&options),
-        Command::Sweep(options) => sweep::sweep(&options),
+        Command::Sweep(options) => sweep::sweep(&options).map(Verdict::from),
         Command::Compare(options) => compare::compare(&options),
-        Command::Merge(options) => merge::merge(&options),
-        Command::Report(options) => page::report(&options),
-        Command::Verify(options) => verify::verify(&options),
+        Command::Merge(options) => merge::merge(&options).map(Verdict::from),
+        Command::Report(options) => page::report(&options).map(Verdict::from),
+        Command::Verify(options) => verify::verify(&options).map(Verdict::from),
         Command::FakeBroker(options) => fake_broker(options),
     };
     match outcome {
-        Ok(true) => ExitCode::SUCCESS,
-        Ok(false) => ExitCode::from(1),
+        Ok(verdict) => verdict.into(),
         Err(e) => {
             let _lost = writeln!(io::stderr(), "thalweg-loadgen: {e}");
             ExitCode::from(2)
@@ -35,7 +35,7 @@ fn main() -> ExitCode {
 }
 
 /// Runs the fake broker until the process is killed.
-fn fake_broker(o: FakeBrokerOptions) -> Result<bool, RunError> {
+fn fake_broker(o: FakeBrokerOptions) -> Result<Verdict, RunError> {
     let script = Script {
         partitions: o.partitions,
         store: o.store,

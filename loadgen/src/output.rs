@@ -26,6 +26,7 @@ pub enum Kind {
     Verification,
     Comparison,
     Report,
+    Table,
 }
 
 impl Kind {
@@ -38,6 +39,7 @@ impl Kind {
             Self::Verification => ("--json", "verification result", "\n  \"clean\":"),
             Self::Comparison => ("--json", "comparison", "\"differences\":"),
             Self::Report => ("--out", "report", "<title>Thalweg load generator"),
+            Self::Table => ("--out", "table of results", "broker,point,repeats,"),
         }
     }
 

@@ -37,7 +37,7 @@ impl ProgressLine {
             text += &format!(
                 "  acked {:>9.0} rec/s {:>7.1} MB/s  max {:>8.1} ms",
                 rate(now.acked_records, self.last.acked_records),
-                rate(now.acked_batch_bytes, self.last.acked_batch_bytes) / 1e6,
+                rate(now.acked_value_bytes, self.last.acked_value_bytes) / 1e6,
                 worst as f64 / 1e6
             );
         }
@@ -45,7 +45,7 @@ impl ProgressLine {
             text += &format!(
                 "  read {:>9.0} rec/s {:>7.1} MB/s",
                 rate(now.consumed_records, self.last.consumed_records),
-                rate(now.consumed_bytes, self.last.consumed_bytes) / 1e6
+                rate(now.consumed_value_bytes, self.last.consumed_value_bytes) / 1e6
             );
         }
         if now.errors > 0 {

@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
-use hdrhistogram::serialization::interval_log::IntervalLogWriterBuilder;
+use hdrhistogram::serialization::interval_log::{IntervalLogWriterBuilder, Tag};
 use hdrhistogram::serialization::{Serializer, V2DeflateSerializer, V2Serializer};
 use serde_json::{Value, json};
 
@@ -82,9 +82,9 @@ pub fn table(m: &Measured, repeats: &[Measured]) -> String {
         row(
             if s.share.is_some() { "accepted" } else { "consumed" },
             format!(
-                "{:.0} records/s, {:.1} MB/s (batch bytes)",
+                "{:.0} records/s, {:.1} MB/s",
                 s.window_consumed_records as f64 * per_second,
-                s.window_consumed_bytes as f64 * per_second / 1e6
+                s.window_consumed_records as f64 * m.value_bytes() * per_second / 1e6
             ),
         );
     }
@@ -119,11 +119,7 @@ pub fn table(m: &Measured, repeats: &[Measured]) -> String {
     if !cores.is_empty() {
         row("cores busy", cores.join("  "));
     }
-    let rate = |one: &Measured| match s.sent_records == 0 || !m.catch_ups.is_empty() {
-        true => one.stats.window_consumed_records as f64 / one.window_seconds.max(1e-9),
-        false => one.records_per_second(),
-    };
-    let rates: Vec<f64> = repeats.iter().map(rate).collect();
+    let rates: Vec<f64> = repeats.iter().map(Measured::headline_records_per_second).collect();
     if let (true, Some((low, high))) = (rates.len() > 1, range(&rates)) {
         row("repeats, records/s", format!("min {low:.0}  median {:.0}  max {high:.0}", median(&rates)));
     }
@@ -248,6 +244,7 @@ pub fn measured_json(m: &Measured) -> Value {
     });
     let conditions = json!({
         "batching": m.batching(),
+        "undelivered_records": s.undelivered_records,
         "open_batches": m.open_batches,
         "mean_value_bytes": m.value_bytes(),
         "consumer_group": s.group,
@@ -306,7 +303,7 @@ pub fn document(repeats: &[Measured], config: &Value) -> Value {
 }
 
 /// An HdrHistogram log (format 1.3): per repeat one interval for each kind of latency, tagged
-/// with its name, in microseconds.
+/// with its name, and then those of its time series, in microseconds.
 pub fn hdr(repeats: &[Measured]) -> io::Result<Vec<u8>> {
     let mut out = Vec::new();
     let mut serializer = V2DeflateSerializer::new();
@@ -325,10 +322,19 @@ pub fn hdr(repeats: &[Measured]) -> io::Result<Vec<u8>> {
     for m in repeats {
         let at = m.started.duration_since(started).unwrap_or(Duration::ZERO);
         let length = Duration::from_secs_f64(m.window_seconds);
-        for (key, _, latency) in m.latencies() {
-            let tag = hdrhistogram::serialization::interval_log::Tag::new(key);
-            log.write_histogram(latency.histogram(), at, length, tag)
-                .map_err(|e| io::Error::other(format!("{e:?}")))?;
+        let mut write = |tag: &str, latency: &Latency, at: Duration, length: Duration| {
+            log.write_histogram(latency.histogram(), at, length, Tag::new(tag))
+                .map_err(|e| io::Error::other(format!("{e:?}")))
+        };
+        m.latencies().into_iter().try_for_each(|(key, _, latency)| write(key, latency, at, length))?;
+        for interval in m.over_time.iter().chain(&m.drain_over_time) {
+            let [offset, length] = [interval.at_seconds, interval.seconds]
+                .map(|s| Duration::try_from_secs_f64(s).unwrap_or_default());
+            let kinds =
+                [("latency_over_time", &interval.latency), ("end_to_end_over_time", &interval.end_to_end)];
+            for (tag, samples) in kinds.into_iter().filter(|(_, samples)| !samples.is_empty()) {
+                write(tag, &Latency::of_buckets(samples), at + offset, length)?;
+            }
         }
     }
     drop(log);

@@ -7,6 +7,7 @@ mod deletion;
 mod end_offsets;
 mod jobs;
 mod lag;
+mod remarks;
 mod repeat;
 mod results;
 mod topics;
@@ -18,8 +19,10 @@ use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime};
 
 use crate::access::Access;
+use crate::budget::DiskWatch;
 use crate::cli::RunOptions;
 use crate::cluster::{Cluster, ClusterError, Placed};
+use crate::gate::Verdict;
 use crate::host;
 use crate::interrupts::Interrupts;
 use crate::measured::{Code, Measured, Warning};
@@ -39,8 +42,8 @@ const START_DELAY_MAX: Duration = Duration::from_secs(86_400);
 
 pub use thalweg_loadgen_traffic::error::RunError;
 
-/// Runs all repeats, then prints and writes the result. Returns true if nothing was rejected, lost or corrupt.
-pub fn run(options: &RunOptions) -> Result<bool, RunError> {
+/// Runs all repeats, then prints and writes the result. It passes if nothing was rejected, lost or corrupt, and it has met its limits.
+pub fn run(options: &RunOptions) -> Result<Verdict, RunError> {
     let outputs = Outputs::of(options).map_err(RunError::Options)?;
     let access = Arc::new(Access::of(options.command_config.as_deref()).map_err(RunError::Options)?);
     if options.delete_topics && options.ledger.is_some() {
@@ -48,7 +51,8 @@ pub fn run(options: &RunOptions) -> Result<bool, RunError> {
     }
     let interrupts = Interrupts::catch()?;
     let results = measure_into(&outputs, options, &access, Some(&interrupts))?;
-    outputs.publish(&results.repeats, &results.config).map_err(RunError::Options)
+    let is_sound = outputs.publish(&results.repeats, &results.config).map_err(RunError::Options)?;
+    Ok(options.limits.judge(&results.repeats, is_sound).print()?)
 }
 
 /// Runs all repeats, and stops early after one that was interrupted or aborted. It writes no results.
@@ -74,6 +78,10 @@ fn measure_into<'o>(
         check_lifetime(access, &traffic)?;
         own.begin(&mut cluster, &topics)?;
         let mut results = Results::new(outputs, options, &traffic, access, target, own.clone());
+        let _watch = match traffic.producers > 0 || options.lag.is_some() {
+            true => DiskWatch::start(&results.budget, &mut cluster, results.target.replication_factor)?,
+            false => None,
+        };
         repeat(options, &traffic, placed, &mut cluster, interrupts, &mut results).map(|()| results)
     });
     let last = outcome.as_mut().ok().and_then(|results| results.repeats.last_mut());

@@ -159,8 +159,8 @@ impl Picture {
             Line::of(Style::Plain, text)
         };
         vec![
-            flow("produced", rate(|t| t.acked_records), rate(|t| t.acked_batch_bytes)),
-            flow("consumed", rate(|t| t.consumed_records), rate(|t| t.consumed_bytes)),
+            flow("produced", rate(|t| t.acked_records), rate(|t| t.acked_value_bytes)),
+            flow("consumed", rate(|t| t.consumed_records), rate(|t| t.consumed_value_bytes)),
             Line::of(Style::Plain, format!("in flight {:>12} requests", last.in_flight)),
             Line::of(
                 if last.errors > 0 { Style::Red } else { Style::Plain },
@@ -244,7 +244,7 @@ mod tests {
                 at_ns: second * 1_000_000_000,
                 acked_records: second * 5000,
                 consumed_records: second * 4000,
-                acked_batch_bytes: second * 5_000_000,
+                acked_value_bytes: second * 5_000_000,
                 errors: second,
                 in_flight: 7,
                 latency: Counts::sum([&live].into_iter()),

@@ -2,6 +2,7 @@
 //! merges the repeats of each point, from one file or several.
 
 mod condition;
+mod figure;
 mod sample;
 pub mod settings;
 
@@ -16,6 +17,7 @@ use serde_json::Value;
 
 use crate::sweep::store::PLAN_FILE;
 use crate::text_file;
+pub use figure::Figure;
 pub use sample::Sample;
 
 /// The size limit of a result file. This program writes none that is larger.

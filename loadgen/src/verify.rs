@@ -10,6 +10,7 @@ use serde_json::json;
 
 use crate::access::Access;
 use crate::audit::{Audit, Seen, audit};
+use crate::budget::Budget;
 use crate::catch_up::Lagging;
 use crate::cli::VerifyOptions;
 use crate::clock::Clock;
@@ -151,6 +152,7 @@ fn read_once(
         targets: OnceLock::new(),
         lagging: Lagging::default(),
         ledger: None,
+        budget: Arc::new(Budget::new(None)),
         failed: AtomicBool::new(false),
     });
     plan.targets.get_or_init(|| ends);

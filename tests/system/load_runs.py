@@ -6,6 +6,7 @@ The offsets and records are checked with the command-line tools, which use librd
 """
 
 import json
+import os
 import subprocess
 import sys
 import tempfile
@@ -136,6 +137,41 @@ def changes_that_others_make_during_a_run_are_reported(work: Path, server: Serve
     expect(code == 1 and result["audit"]["lost"] == 1 and "log start offset" in result["audit"]["examples"][0], result["audit"])
 
 
+def an_application_that_joins_the_group_gets_its_records(work: Path, server: Server) -> None:
+    measure(server.bootstrap, work / "load.log", work / "invoices.json", "--topic", "invoices", "--create-topics",
+            "--rate", "100/s", *BRIEF, timeout_s=180)
+    read = ("console-consumer", "--topic", "invoices", "--group", "billing", "--from-beginning", "--max-messages", "50")
+    code, result = disturbed(work, server, "shared", lambda: tool(server, *read), "--consumers", "1", "--group", "billing")
+    expect(code == 1 and any("has joined group billing" in text for text in result["failures"]), f"{result['failures']}")
+
+
+def a_sample_whose_values_repeat_in_a_batch_is_named(work: Path, server: Server) -> None:
+    sample = work / "sample.txt"
+    sample.write_text("".join(f"{number:0200}\n" for number in range(100)))
+    result = measure(server.bootstrap, work / "load.log", work / "sample.json", "--topic", "sample", "--create-topics",
+                     "--keyed", "--compression", "zstd", "--payload-file", sample, "--linger", "200ms", "--rate", "5000/s",
+                     "--warmup", "2s", "--duration", "1s", timeout_s=180)["result"]
+    expect(any("repeat within a batch" in text for text in result["warnings"]), f"{result['batching']}")
+
+
+def a_sweep_stops_before_a_running_brokers_disk_is_full(work: Path, _server: Server) -> None:
+    if os.geteuid() != 0:
+        print("skipped: a small disk needs root")
+        return
+    small = Server(work / "small", work / "small.log", {"num.shards": "1", "journal.bytes": 64 << 20})
+    small.directory.mkdir()
+    try:
+        small.start(("unshare", "--mount", "sh", "-c", 'mount -t tmpfs -o size=150m tmpfs "$0" && exec "$@"', small.directory))
+        command = [program("thalweg-loadgen"), "sweep", "--bootstrap-server", small.bootstrap, "--partitions", "1,3",
+                   "--warmup", "0s", "--duration", "10m", "--out", str(work / "filling")]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=300, check=False)
+        said = done.stdout + done.stderr
+        expect(done.returncode == 1 and "1 measurement failed" in said and "is almost full" in said, said)
+        expect("KAFKA_STORAGE_ERROR" not in said, said)
+    finally:
+        small.discard()
+
+
 def a_topic_stays_if_anyone_else_wrote_to_it_at_any_time(work: Path, server: Server) -> None:
     def write(topic: str, *options: str) -> int:
         load = ("--topic", topic, "--rate", "40/s", *options, *BRIEF)
@@ -184,6 +220,8 @@ def main() -> None:
         for check in (temporary_groups_read_everything_and_are_deleted, a_rebalance_between_instances_skips_and_repeats_nothing,
                       a_file_is_sent_unchanged_and_an_applications_group_is_left_alone,
                       an_applications_share_group_keeps_its_records, changes_that_others_make_during_a_run_are_reported,
+                      an_application_that_joins_the_group_gets_its_records, a_sample_whose_values_repeat_in_a_batch_is_named,
+                      a_sweep_stops_before_a_running_brokers_disk_is_full,
                       a_topic_stays_if_anyone_else_wrote_to_it_at_any_time, a_broker_that_advertises_another_cluster_is_refused):
             check(work, server)
             print(f"ok {check.__name__}", flush=True)

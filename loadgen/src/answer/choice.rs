@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::effect::Effect;
-use super::interaction;
 use super::parameter::{self, Block};
 use super::sentence::{Kind, Sentence};
 use super::study::{Candidate, Study, Table};
 use super::verdict::{Gain, Slice, Verdict, contenders};
+use super::{interaction, segments, words};
 use crate::stored::Point;
 
 /// Everything that is known about one factor. A table's findings are in the order of its factors.
@@ -43,7 +43,10 @@ impl Finding<'_> {
 /// The best point among those that all findings allow, and that held their rate.
 pub fn chosen<'t>(table: &'t Table<'t>, findings: &[Finding<'_>]) -> Option<&'t Candidate<'t>> {
     let is_allowed = |one: &&Candidate<'_>| {
-        one.has_figures() && !one.point.has_missed_rate() && findings.iter().all(|found| found.allows(one))
+        one.has_figures()
+            && !one.point.has_missed_rate()
+            && table.factors.iter().all(|factor| factor.obstacle(one.point).is_none())
+            && findings.iter().all(|found| found.allows(one))
     };
     // An average is more reliable than one point's figure, so the levels that are best on average come first.
     let favorites = |one: &Candidate<'_>| {
@@ -94,23 +97,49 @@ pub fn withdraw_redundant(chosen: &Candidate<'_>, findings: &mut [Finding<'_>]) 
     }
 }
 
-/// The lines for the chosen point, followed by those that depend on the workload.
-pub fn blocks(chosen: &Candidate<'_>, findings: &[Finding<'_>]) -> Vec<Block> {
+/// The chosen point's values of the parameters that mattered.
+pub fn advice(chosen: &Candidate<'_>, findings: &[Finding<'_>]) -> BTreeMap<String, String> {
     let mut settings = BTreeMap::new();
     for Finding { study, effect, .. } in mattered(findings).into_iter().map(|index| &findings[index]) {
         let level = study.factor.level_of(chosen.point);
-        if study.flaw(level).is_none() && !matches!(effect.sentence.kind, Kind::Untested | Kind::Avoid) {
+        let is_tested =
+            !matches!(effect.sentence.kind, Kind::Untested | Kind::Avoid) && !segments::lacks_default(study);
+        if study.flaw(level).is_none() && is_tested {
             settings.extend(study.factor.assignments(level));
         }
     }
-    parameter::blocks(&settings).into_iter().chain(findings.iter().flat_map(by_workload)).collect()
+    settings
+}
+
+/// The lines of the advice, followed by those that depend on the workload. If the current settings are kept, the advice for those is
+/// withdrawn.
+pub fn blocks(
+    advice: &BTreeMap<String, String>,
+    keeps_current: bool,
+    findings: &mut [Finding<'_>],
+) -> Vec<Block> {
+    let is_withdrawn = |name: &str| keeps_current && parameter::has_current_value(name);
+    for Finding { study, verdict, effect } in findings.iter_mut() {
+        if effect.sentence.kind == Kind::Use && study.factor.names.iter().any(|name| is_withdrawn(name)) {
+            let (subject, best) = (study.factor.subject(), study.factor.phrase(&verdict.winners()));
+            effect.sentence.kind = Kind::Matters;
+            effect.sentence.headline =
+                format!("{} is best at {best}, among these", words::capitalized(&subject));
+            effect.levels.iter_mut().for_each(|level| level.is_recommended = false);
+        }
+    }
+    let left = advice.clone().into_iter().filter(|(name, _)| !is_withdrawn(name)).collect();
+    parameter::blocks(&left).into_iter().chain(findings.iter().flat_map(by_workload)).collect()
 }
 
 /// For a setting that depends on the workload, its main line for each workload.
 fn by_workload(found: &Finding<'_>) -> Vec<Block> {
     let Verdict::Depends { on, choices } = &found.verdict else { return Vec::new() };
     let workload = &found.study.table.factors[*on];
-    if found.effect.sentence.kind != Kind::Depends || workload.is_setting() {
+    if found.effect.sentence.kind != Kind::Depends
+        || workload.is_setting()
+        || segments::lacks_default(&found.study)
+    {
         return Vec::new();
     }
     let block = |same: Vec<&(Slice, usize)>| {

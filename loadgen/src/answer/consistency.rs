@@ -15,7 +15,7 @@ pub fn unfinished(points: &[&Point], plan: &Plan) -> Option<String> {
         point.map_or(0, |point| point.repeats.len().min(repeats))
     };
     let ids = || plan.points.iter().map(|one| &one.id);
-    ids().any(|id| !plan.failed.contains(id) && done(id) < repeats).then(|| {
+    ids().any(|id| !plan.failed.contains_key(id) && done(id) < repeats).then(|| {
         let total =
             latest.planned_repeats.map_or(String::new(), |_| format!(" of {}", ids().len() * repeats));
         let count = ids().map(done).sum::<usize>();

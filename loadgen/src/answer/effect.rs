@@ -50,6 +50,7 @@ impl Effect {
             is_recommended: recommended.contains(&at),
             flaw: study.flaw(at).map(|flaw| match flaw {
                 Flaw::NotApplied => "not applied",
+                Flaw::Unusable => "not usable",
                 Flaw::NotSustained => "none sustained",
                 Flaw::NotFilled => "not filled",
                 Flaw::RateMissed => "rate missed",

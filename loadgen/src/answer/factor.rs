@@ -53,6 +53,12 @@ impl<'p> Factor<'p> {
         self.names.iter().all(|name| parameter::is_setting(name))
     }
 
+    /// Why the point's level cannot be used, if a sweep could otherwise recommend it.
+    pub fn obstacle(&self, point: &Point) -> Option<String> {
+        let of = |name: &&str| parameter::obstacle(name, point.varied.get(*name)?, &point.config);
+        self.names.iter().find_map(of).filter(|_| self.is_setting())
+    }
+
     /// Whether a sweep restarts its broker to change the level.
     pub fn needs_restart(&self) -> bool {
         self.names.iter().any(|name| *name == "shards" || name.starts_with("server."))

@@ -3,9 +3,10 @@
 //!
 //! The points of one broker and table are split into `factor`s. A `study` arranges them for one factor, `noise`
 //! estimates the uncertainty, `verdict` decides what the data supports, `sentence` says it, and `choice` selects
-//! the lines to paste. `segments` and `interaction` qualify a verdict, and `consistency` the whole sweep.
+//! the lines to paste, which must beat the `baseline`. `segments` and `interaction` qualify a verdict, and `consistency` the whole sweep.
 //! The terminal and the HTML report show the same text, which is made here.
 
+pub mod baseline;
 mod choice;
 pub mod consistency;
 mod effect;
@@ -23,11 +24,14 @@ mod verdict;
 pub mod words;
 pub mod workload;
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
 
 use crate::stored::Point;
 use crate::sweep::scenario;
 use crate::sweep::store::Plan;
+use baseline::Baseline;
 use choice::Finding;
 pub use effect::{Effect, Figure, Level};
 use objective::Objective;
@@ -49,7 +53,15 @@ pub struct Answer {
     pub legend: String,
     /// Reasons not to rely on the answer.
     pub doubts: Vec<String>,
+    /// What the lines gain over the current settings, or why there are none. `None` if no value that has a current one is advised.
+    pub baseline: Option<String>,
     pub blocks: Vec<Block>,
+    /// The parameters and values that the sweep's own points favor.
+    #[serde(skip)]
+    pub advice: BTreeMap<String, String>,
+    /// The id of the chosen point, if its advice replaces current settings.
+    #[serde(skip)]
+    pub to_confirm: Option<String>,
     pub workload: String,
     /// The names of the points that are ranked, or that a doubt names as not ranked.
     pub points: Vec<String>,
@@ -111,7 +123,7 @@ pub fn answers(points: &[Point], plan: impl Fn(&Point) -> Plan) -> Answers {
 type Omission = (&'static str, Vec<String>);
 
 fn of_sweep(points: &[&Point], plan: &Plan, is_unfinished: bool) -> (Vec<Answer>, [Omission; 3]) {
-    let is_marked = |point: &Point| point.sweep_point.as_ref().is_some_and(|id| plan.failed.contains(id));
+    let is_marked = |point: &Point| point.sweep_point.as_ref().is_some_and(|id| plan.failed.contains_key(id));
     let unmarked = points.iter().copied().filter(|point| !is_marked(point) && !point.varied.is_empty());
     let (failed, sound): (Vec<&Point>, Vec<&Point>) = unmarked.partition(|point| point.has_failures());
     let (mut answers, mut empty) = (Vec::new(), Vec::new());
@@ -122,10 +134,10 @@ fn of_sweep(points: &[&Point], plan: &Plan, is_unfinished: bool) -> (Vec<Answer>
             empty.extend((!candidate.as_ref().is_some_and(Candidate::has_figures)).then(|| point.name()));
             candidates.extend(candidate);
         }
-        answers.extend(Answer::of(&Table::of(objective, candidates, is_unfinished)));
+        answers.extend(Answer::of(&Table::of(objective, candidates, is_unfinished), &plan.confirmations));
     }
     let (marked, others): (Vec<_>, Vec<_>) =
-        plan.points.iter().partition(|one| plan.failed.contains(&one.id));
+        plan.points.iter().partition(|one| plan.failed.contains_key(&one.id));
     let failed = marked.into_iter().map(scenario::Point::name).chain(failed.into_iter().map(Point::name));
     let is_absent = |one: &&scenario::Point| points.iter().all(|p| p.sweep_point.as_ref() != Some(&one.id));
     let omissions = [
@@ -148,7 +160,7 @@ fn tables<'p>(points: Vec<&'p Point>, plan: &Plan) -> Vec<Vec<&'p Point>> {
 
 impl Answer {
     /// Returns `None` if the table has nothing to compare.
-    fn of(table: &Table<'_>) -> Option<Self> {
+    fn of(table: &Table<'_>, confirmations: &[Point]) -> Option<Self> {
         let first = table
             .candidates
             .iter()
@@ -172,6 +184,13 @@ impl Answer {
             doubts
                 .push("No point with all of these values succeeded, so there are no lines to paste.".into());
         }
+        let advice = chosen.map_or(BTreeMap::new(), |chosen| choice::advice(chosen, &findings));
+        let replacing = advice.iter().filter(|(name, _)| parameter::has_current_value(name));
+        let lines = Vec::from_iter(replacing.map(|(name, value)| words::values(name, value))).join(" with ");
+        let to_confirm = chosen.filter(|_| !lines.is_empty()).map(|chosen| chosen.point);
+        let baseline = to_confirm.map(|chosen| Baseline::of(table, chosen, &lines, confirmations));
+        let is_kept = baseline.as_ref().is_some_and(|baseline| baseline.is_kept);
+        let blocks = chosen.map_or(Vec::new(), |_| choice::blocks(&advice, is_kept, &mut findings));
         Some(Self {
             broker: first.label.clone(),
             table: first.table.clone(),
@@ -180,7 +199,10 @@ impl Answer {
             p99_heading: table.objective.p99_heading(first),
             legend: legend(table),
             doubts,
-            blocks: chosen.map_or(Vec::new(), |chosen| choice::blocks(chosen, &findings)),
+            baseline: baseline.map(|baseline| baseline.sentence),
+            blocks,
+            advice,
+            to_confirm: to_confirm.and_then(|chosen| chosen.sweep_point.clone()),
             workload: workload::sentence(&points),
             points: points.iter().map(|point| point.name()).collect(),
             chosen: chosen.map(|one| one.point.name()),

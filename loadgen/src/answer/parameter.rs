@@ -3,34 +3,43 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
+use serde_json::Value;
 
 use crate::units;
 
-/// Topic settings, and the broker settings that are their defaults.
-const BROKER_DEFAULTS: [(&str, &str); 20] = [
-    ("cleanup.policy", "log.cleanup.policy"),
-    ("compression.gzip.level", "compression.gzip.level"),
-    ("compression.lz4.level", "compression.lz4.level"),
-    ("compression.type", "compression.type"),
-    ("compression.zstd.level", "compression.zstd.level"),
-    ("delete.retention.ms", "log.cleaner.delete.retention.ms"),
-    ("file.delete.delay.ms", "log.segment.delete.delay.ms"),
+/// The topic settings that a sweep may advise, and the broker settings that are their defaults. Like [`HARMLESS_ON_BROKER`], they change
+/// neither what is stored, for how long and how safely, nor what a client may send or gets to read.
+const HARMLESS_ON_TOPIC: [(&str, &str); 3] = [
     ("index.interval.bytes", "log.index.interval.bytes"),
-    ("max.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms"),
-    ("max.message.bytes", "message.max.bytes"),
-    ("message.timestamp.type", "log.message.timestamp.type"),
-    ("min.cleanable.dirty.ratio", "log.cleaner.min.cleanable.ratio"),
-    ("min.compaction.lag.ms", "log.cleaner.min.compaction.lag.ms"),
     ("preallocate", "log.preallocate"),
-    ("retention.bytes", "log.retention.bytes"),
-    ("retention.ms", "log.retention.ms"),
     ("segment.bytes", "log.segment.bytes"),
-    ("segment.index.bytes", "log.index.size.max.bytes"),
-    ("segment.jitter.ms", "log.roll.jitter.ms"),
-    ("segment.ms", "log.roll.ms"),
 ];
+const HARMLESS_ON_BROKER: [&str; 18] = [
+    "cache.bytes",
+    "idle.poll.us",
+    "io.driver",
+    "journal.bytes",
+    "num.io.threads",
+    "num.journals",
+    "num.network.threads",
+    "num.replica.fetchers",
+    "num.shards",
+    "queued.max.requests",
+    "replica.fetch.max.bytes",
+    "replica.fetch.min.bytes",
+    "replica.fetch.response.max.bytes",
+    "replica.fetch.wait.max.ms",
+    "socket.receive.buffer.bytes",
+    "socket.send.buffer.bytes",
+    "socket.zero.copy.enable",
+    "tls.kernel.enable",
+];
+/// The Java producer's default of `max.request.size`, and its most requests in flight with idempotence, which is its default.
+const REQUEST_BYTES_MAX: u64 = 1 << 20;
+const IN_FLIGHT_MAX: u64 = 5;
 /// Topic and broker settings that decide what an acknowledgement guarantees.
-const GUARANTEES: [&str; 8] = [
+const GUARANTEES: [&str; 9] = [
+    "default.replication.factor",
     "durability",
     "flush.messages",
     "flush.ms",
@@ -51,16 +60,19 @@ enum Setting<'a> {
 
 fn setting(parameter: &str) -> Option<Setting<'_>> {
     Some(match (parameter, parameter.split_once('.')) {
-        (_, Some((_, key))) if GUARANTEES.contains(&key) => return None,
-        (_, Some(("server", key))) => Setting::Broker(key),
-        (_, Some(("topic", key))) => Setting::Topic(key),
+        (_, Some(("server", key))) if HARMLESS_ON_BROKER.contains(&key) => Setting::Broker(key),
+        (_, Some(("server", key))) if HARMLESS_ON_TOPIC.iter().any(|(_, default)| *default == key) => {
+            Setting::Broker(key)
+        }
+        (_, Some(("topic", key))) if HARMLESS_ON_TOPIC.iter().any(|(name, _)| *name == key) => {
+            Setting::Topic(key)
+        }
         ("shards", _) => Setting::Broker("num.shards"),
         ("partitions", _) => Setting::Partitions,
         ("segment-bytes", _) => Setting::Topic("segment.bytes"),
         ("batch-bytes", _) => Setting::Producer("batch.size"),
         ("linger", _) => Setting::Producer("linger.ms"),
         ("in-flight", _) => Setting::Producer("max.in.flight.requests.per.connection"),
-        ("compression", _) => Setting::Producer("compression.type"),
         ("max-request-bytes", _) => Setting::Producer("max.request.size"),
         ("buffer-bytes", _) => Setting::Producer("buffer.memory"),
         ("fetch-max-bytes", _) => Setting::Consumer("fetch.max.bytes"),
@@ -69,10 +81,40 @@ fn setting(parameter: &str) -> Option<Setting<'_>> {
     })
 }
 
-/// Whether a sweep may recommend a value. It never trades a guarantee such as `acks` or `durability` for speed, so those
-/// count as workload.
+/// Whether a sweep may recommend a value. Whatever is not known to be harmless counts as workload, so that no guarantee is traded for
+/// speed. So does the codec, whose cost here is that of the load generator.
 pub fn is_setting(parameter: &str) -> bool {
     setting(parameter).is_some()
+}
+
+/// Whether advice for it replaces a value that is in force. A partition count is chosen for each new topic.
+pub fn has_current_value(parameter: &str) -> bool {
+    is_setting(parameter) && parameter != "partitions"
+}
+
+/// Why the workload of `config`, or a real client, cannot use a value.
+pub fn obstacle(parameter: &str, value: &str, config: &Value) -> Option<String> {
+    let (number, count) = (units::bytes(value).ok(), |key: &str| config[key].as_u64().unwrap_or(0));
+    Some(match parameter {
+        "partitions"
+            if number? * count("topics").max(1) < count("consumers") && config["share_group"].is_null() =>
+        {
+            format!("it would leave some of the {} consumers idle", count("consumers"))
+        }
+        "in-flight" if number? > IN_FLIGHT_MAX => {
+            format!("an idempotent producer, as Java's is by default, allows {IN_FLIGHT_MAX}")
+        }
+        "batch-bytes" if number? > REQUEST_BYTES_MAX => {
+            "Java's producer and a broker take batches of at most 1MiB by default".into()
+        }
+        "max-request-bytes" | "buffer-bytes" if number? < REQUEST_BYTES_MAX => {
+            "Java's producer would refuse records that it takes by default".into()
+        }
+        "linger" if units::duration(value).ok()?.subsec_micros() % 1000 != 0 => {
+            "linger.ms takes whole milliseconds".into()
+        }
+        _ => return None,
+    })
 }
 
 pub fn is_guarantee(parameter: &str) -> bool {
@@ -101,7 +143,7 @@ pub fn blocks(varied: &BTreeMap<String, String>) -> Vec<Block> {
                 topic.push(format!("--partitions {value}"));
             }
             Some(Setting::Topic(key)) => {
-                let default = BROKER_DEFAULTS.iter().find(|(name, _)| *name == key);
+                let default = HARMLESS_ON_TOPIC.iter().find(|(name, _)| *name == key);
                 defaults.extend(default.map(|(_, default)| line(default, value)));
                 topic.push(format!("--config {}", line(key, value)));
             }
@@ -136,7 +178,7 @@ fn line(key: &str, value: &str) -> String {
         "batch.size" | "max.request.size" | "buffer.memory" => {
             units::bytes(value).map(|bytes| bytes.to_string())
         }
-        "linger.ms" => units::duration(value).map(|time| time.as_micros().div_ceil(1000).to_string()),
+        "linger.ms" => units::duration(value).map(|time| time.as_millis().to_string()),
         _ => units::setting(key, value),
     };
     format!("{key}={}", plain.as_deref().unwrap_or(value))
@@ -154,7 +196,7 @@ mod tests {
         let found = blocks(&pairs.map(|(k, v)| (k.to_string(), v.to_string())).collect());
         let expected = [
             "cache.bytes=1000000|num.shards=2|# Defaults for topics|num.partitions=16|log.segment.bytes=16777216",
-            "--partitions 16 --config segment.bytes=16777216 --config own.key=x",
+            "--partitions 16 --config segment.bytes=16777216",
             "batch.size=65536|linger.ms=5",
             "fetch.max.bytes=1048576",
         ];
@@ -164,10 +206,18 @@ mod tests {
     #[test]
     fn broker_defaults_are_those_of_the_configuration_reference() {
         let reference = include_str!("../../../docs/configuration.md");
-        for (key, default) in BROKER_DEFAULTS {
+        for (key, default) in HARMLESS_ON_TOPIC {
             let (first, later) = (format!("| `{key}` |"), format!("| `{default}` |"));
             let is_row = |row: &str| row.strip_prefix(&first).is_some_and(|rest| rest.contains(&later));
             assert!(reference.lines().any(is_row), "{key}");
         }
+        HARMLESS_ON_BROKER.iter().for_each(|key| assert!(reference.contains(&format!("`{key}`")), "{key}"));
+    }
+
+    #[test]
+    fn only_what_is_known_to_be_harmless_is_advised() {
+        let names = "server.default.replication.factor server.offsets.topic.replication.factor server.log.retention.ms topic.retention.bytes \
+                     topic.cleanup.policy topic.segment.ms server.compression.validation.enable server.own.key compression";
+        names.split(' ').for_each(|name| assert!(!is_setting(name), "{name}"));
     }
 }

@@ -14,7 +14,9 @@ const DEFAULT_BYTES: u64 = 1 << 30;
 pub fn against_never_rolling(study: &Study<'_>, verdict: Verdict) -> Verdict {
     let unfilled = study.levels_with(Some(Flaw::NotFilled));
     let Some(all) = Contest::of_all_sizes(study) else { return verdict };
-    if unfilled.iter().all(|level| all.is_beaten(*level) || study.is_overloaded(*level)) {
+    if !lacks_default(study)
+        && unfilled.iter().all(|level| all.is_beaten(*level) || study.is_overloaded(*level))
+    {
         return verdict;
     }
     let filled = Vec::from_iter(study.levels().filter(|level| !unfilled.contains(level)));
@@ -31,7 +33,9 @@ pub fn against_never_rolling(study: &Study<'_>, verdict: Verdict) -> Verdict {
     let levels = Vec::from_iter(filled.into_iter().filter(is_worse));
     match verdict {
         _ if !levels.is_empty() => Verdict::Avoid { levels, gain },
-        Verdict::Depends { .. } | Verdict::HeldRate { .. } => Verdict::Flawed { remaining: None },
+        Verdict::Depends { .. } | Verdict::HeldRate { .. } if !unfilled.is_empty() => {
+            Verdict::Flawed { remaining: None }
+        }
         verdict => verdict,
     }
 }
@@ -95,11 +99,10 @@ pub fn cost_of_rolls(study: &Study<'_>, unfilled: &[usize]) -> Option<String> {
     })
 }
 
-/// Keeps a user from taking the largest size of a sweep for better than the default, which it did not measure.
-pub fn larger_untested(study: &Study<'_>, verdict: &Verdict) -> Option<String> {
-    let largest = study.levels().last().filter(|last| verdict.winners().contains(last))?;
-    (study.factor.segment_bytes(largest)? < DEFAULT_BYTES)
-        .then(|| "Larger sizes, such as the default of 1GiB, were not measured.".into())
+/// Whether these are segment sizes, of which none stands for the default: all are smaller, and were filled.
+pub fn lacks_default(study: &Study<'_>) -> bool {
+    let is_small = |level| study.factor.segment_bytes(level).is_some_and(|bytes| bytes < DEFAULT_BYTES);
+    study.levels().all(is_small) && study.levels_with(Some(Flaw::NotFilled)).is_empty()
 }
 
 /// Says where a size was not filled, if it was elsewhere. The partition count usually decides it.

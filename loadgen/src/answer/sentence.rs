@@ -128,7 +128,10 @@ fn more_data(study: &Study<'_>, advice: &'static str) -> &'static str {
 
 /// `35 % higher throughput`.
 pub fn change(study: &Study<'_>, log: f64) -> String {
-    let objective = study.table.objective;
+    change_of(study.table.objective, log)
+}
+
+pub fn change_of(objective: Objective, log: f64) -> String {
     match objective.is_latency() {
         true => format!("{} lower {}", words::fall(log), objective.name()),
         false => format!("{} higher {}", words::rise(log), objective.name()),
@@ -278,6 +281,14 @@ fn flawed(study: &Study<'_>, remaining: Option<usize>) -> (Kind, String, String)
     if let Some(reason) = not_filled.or_else(|| unapplied(study)) {
         return (Kind::Untested, format!("{subject} was not tested"), format!("{reason}."));
     }
+    let is_usable = |level: &usize| study.flaw(*level) != Some(Flaw::Unusable);
+    if study.levels().filter(is_usable).count() < 2 {
+        return (
+            Kind::Untested,
+            format!("{subject} was not tested"),
+            "fewer than two of its values are usable.".into(),
+        );
+    }
     let (success, advice) = match is_search(study) {
         true => ("sustained a rate", "Use more --repeats or a higher latency limit"),
         false => ("held the rate", "Use more --repeats or a lower --rate"),
@@ -330,6 +341,7 @@ pub fn remarks(study: &Study<'_>, verdict: &Verdict) -> Vec<String> {
             remarks.extend(not_filled.into_iter().chain(unapplied(study)).map(not_ranked));
         }
     }
+    remarks.extend(study.levels().filter_map(|level| study.obstacle(level)).map(not_ranked));
     remarks.extend(segments::cost_of_rolls(study, &unfilled));
     if let Verdict::Better { slower, .. } = verdict {
         let remark = |gain: &Gain| {
@@ -342,14 +354,22 @@ pub fn remarks(study: &Study<'_>, verdict: &Verdict) -> Vec<String> {
         remarks.extend(slower.iter().map(remark));
     }
     remarks.extend(study.levels().filter_map(|level| segments::partly_filled(study, level)));
-    remarks.extend(segments::larger_untested(study, verdict));
+    remarks.extend(
+        segments::lacks_default(study).then(|| {
+            "Larger sizes, such as the default of 1GiB, were not measured, so none is advised.".into()
+        }),
+    );
     if study.idle_blocks > 0 {
         remarks.push("Combinations in which no size was filled are left out.".into());
     }
     remarks.extend(overloads(study).chain(batches(study)));
     if !study.factor.is_setting() && matches!(verdict, Verdict::Better { .. } | Verdict::Depends { .. }) {
         let is_guarantee = study.factor.names.iter().any(|name| parameter::is_guarantee(name));
-        let what = if is_guarantee { "a guarantee" } else { "part of the workload" };
+        let what = match study.factor.names.iter().any(|name| name.contains('.')) {
+            _ if is_guarantee => "a guarantee",
+            true => "not known to be harmless",
+            false => "part of the workload",
+        };
         remarks.push(format!("It is {what}, so no value is recommended."));
     }
     remarks

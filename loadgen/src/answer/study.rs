@@ -85,6 +85,8 @@ impl<'p> Table<'p> {
 pub enum Flaw {
     /// The broker ignored the value, or used another.
     NotApplied,
+    /// The workload or a real client cannot use the value.
+    Unusable,
     /// Its searches found no rate.
     NotSustained,
     NotFilled,
@@ -165,6 +167,11 @@ impl<'t> Study<'t> {
         self.points_at(level).find_map(of)
     }
 
+    pub fn obstacle(&self, level: usize) -> Option<String> {
+        let reason = self.points_at(level).find_map(|one| self.factor.obstacle(one.point))?;
+        Some(format!("{}, because {reason}", self.factor.phrase(&[level])))
+    }
+
     pub fn flaw(&self, level: usize) -> Option<Flaw> {
         self.flaws[level]
     }
@@ -175,6 +182,9 @@ impl<'t> Study<'t> {
         }
         if self.unapplied(level).is_some() {
             return Some(Flaw::NotApplied);
+        }
+        if self.obstacle(level).is_some() {
+            return Some(Flaw::Unusable);
         }
         if !self.points_at(level).any(|one| self.is_filled(one)) {
             return Some(Flaw::NotFilled);

@@ -75,8 +75,8 @@ fn pasted(answer: &Answer) -> String {
 
 fn segments_by_shards() -> Vec<Point> {
     points(&[
-        ("segment-bytes=16MiB shards=1", 300.0),
-        ("segment-bytes=16MiB shards=2", 303.0),
+        ("segment-bytes=1GiB shards=1", 300.0),
+        ("segment-bytes=1GiB shards=2", 303.0),
         ("segment-bytes=1MiB shards=1", 100.0),
         ("segment-bytes=1MiB shards=2", 101.0),
     ])
@@ -86,16 +86,16 @@ fn segments_by_shards() -> Vec<Point> {
 fn each_parameter_has_a_sentence_and_only_those_that_matter_are_pasted() {
     let found = answer(&segments_by_shards());
     let expected = [
-        "Use segment.bytes=16MiB: 3.0x higher throughput than segment.bytes=1MiB.",
+        "Use segment.bytes=1GiB: 3.0x higher throughput than segment.bytes=1MiB.",
         "The thread count (shards) does not matter here: with 1 or 2 threads, throughput is the same within ±5 %.",
     ];
     assert_eq!(sentences(&found), expected);
     assert_eq!(
         pasted(&found),
-        "# Defaults for topics|log.segment.bytes=16777216 / --config segment.bytes=16777216"
+        "# Defaults for topics|log.segment.bytes=1073741824 / --config segment.bytes=1073741824"
     );
     let levels = found.effects[0].levels.iter().map(|level| (level.label.as_str(), level.is_recommended));
-    assert_eq!(Vec::from_iter(levels), [("1MiB", false), ("16MiB", true)]);
+    assert_eq!(Vec::from_iter(levels), [("1MiB", false), ("1GiB", true)]);
     assert!(found.doubts.is_empty());
 }
 
@@ -104,7 +104,7 @@ fn the_terminal_begins_with_the_answer_and_folds_the_table_away() {
     let page = Page::of("title", &segments_by_shards()).unwrap();
     let summary = terminal::summary(&page);
     assert!(
-        summary.starts_with("Use segment.bytes=16MiB: ") && summary.contains("p99 (closed loop)"),
+        summary.starts_with("Use segment.bytes=1GiB: ") && summary.contains("p99 (closed loop)"),
         "{summary}"
     );
     assert!(summary.lines().all(|line| line.chars().count() <= 100), "{summary}");
@@ -255,7 +255,7 @@ fn partition_counts_at_which_no_segment_was_filled_do_not_dilute_the_effect_of_i
     ]);
     all[2..].iter_mut().for_each(|point| set(point, "segments", &json!({ "rolled": false })));
     let effect = answer(&all).effects.remove(1);
-    assert!(effect.sentence.reason.starts_with("50 % higher"), "{effect:?}");
+    assert!(effect.sentence.reason.contains("gave 50 % higher"), "{effect:?}");
     assert!(
         effect.remarks.join(" ").contains("With 256 partitions, no 1MiB segment was filled."),
         "{effect:?}"
@@ -329,7 +329,11 @@ fn points_that_failed_or_have_no_result_are_named_and_never_recommended() {
     ]);
     set(&mut all[4], "failures", &json!(["the disk is full"]));
     let points = || (1..=6).map(|shards| planned(&format!("shards={shards}"), "")).collect();
-    let plan = |_: &Point| Plan { points: points(), failed: ["shards=3".to_string()].into() };
+    let plan = |_: &Point| Plan {
+        points: points(),
+        failed: [("shards=3".into(), String::new())].into(),
+        ..Plan::default()
+    };
     let found = answers(&all, plan).answers.remove(0);
     assert_eq!(pasted(&found), "num.shards=2");
     for words in ["failed: shards=3; shards=5", "no rate: shards=4", "no result: shards=6"] {
@@ -408,26 +412,75 @@ fn the_workload_is_one_sentence_that_lists_what_varies() {
     let point = |producers: u64| Point {
         config: json!({
             "producers": producers, "consumers": 1, "record_size": 1024, "rate": "Records(500.0)", "acks": "leader",
+            "compression": "zstd", "linger_us": 5000, "security_protocol": "SSL",
             "keyed": {}, "brokers": 3, "partitions": 4, "replication_factor": 3, "duration_seconds": 10.0,
             "topic_config": [["durability", "os"]], "topic_settings": { "min.insync.replicas": "2" },
         }),
         ..point("", (1.0, 1.0), &QUIET)
     };
-    let expected = "1 or 2 keyed producers, records of 1.0 KiB, 500 records/s, acks=1, durability=os; 1 consumer; 3 \
-                    brokers, 4 partitions, replication factor 3, min.insync.replicas=2; 10 s x 3 repeats.";
+    let expected = "1 or 2 keyed producers, records of 1.0 KiB, 500 records/s, linger 5 ms, compression zstd, acks=1, durability=os; \
+                    1 consumer; 3 brokers, 4 partitions, replication factor 3, min.insync.replicas=2, SSL; 10 s x 3 repeats.";
     assert_eq!(workload::sentence(&[&point(1), &point(2)]), expected);
 }
 
 #[test]
-fn a_winning_segment_size_below_the_default_is_not_passed_off_as_better_than_the_default() {
-    for (largest, is_mentioned) in [("segment-bytes=16MiB", true), ("segment-bytes=1GiB", false)] {
-        let mut all = points(&[("segment-bytes=1MiB", 100.0), (largest, 200.0)]);
-        all.iter_mut().for_each(|point| set(point, "segments", &json!({ "rolled": true })));
-        let remarks = answer(&all).effects.remove(0).remarks;
-        assert_eq!(
-            remarks.iter().any(|remark| remark.starts_with("Larger sizes")),
-            is_mentioned,
-            "{remarks:?}"
-        );
+fn a_segment_size_below_the_default_is_advised_only_if_the_default_was_measured() {
+    let with = |largest: &str| answer(&points(&[("segment-bytes=1MiB", 100.0), (largest, 200.0)]));
+    let small = with("segment-bytes=16MiB");
+    assert!(
+        sentences(&small)[0].starts_with("Avoid segment.bytes=1MiB and below") && small.blocks.is_empty()
+    );
+    assert!(small.effects[0].remarks[0].starts_with("Larger sizes"));
+    assert!(pasted(&with("segment-bytes=1GiB")).ends_with("segment.bytes=1073741824"));
+}
+
+#[test]
+fn a_value_that_the_workload_or_a_real_client_cannot_use_is_not_advised() {
+    let lists = [
+        ("partitions", ["64", "8", "1"]),
+        ("in-flight", ["1", "5", "20"]),
+        ("batch-bytes", ["1KiB", "1MiB", "2MiB"]),
+        ("linger", ["9ms", "1ms", "100us"]),
+    ];
+    for (name, values) in lists {
+        let varied = values.map(|value| format!("{name}={value}"));
+        let mut all = points(&Vec::from_iter(varied.iter().map(String::as_str).zip([100.0, 200.0, 400.0])));
+        all.iter_mut().for_each(|point| point.config = json!({ "consumers": 8 }));
+        let found = answer(&all);
+        assert_eq!(found.advice, pairs(&varied[1]));
+        assert!(found.effects[0].remarks[0].starts_with("Not ranked"), "{:?}", found.effects[0].remarks);
     }
+}
+
+#[test]
+fn the_lines_must_beat_the_current_settings_when_they_are_measured_again() {
+    let all = points(&[
+        ("partitions=1 shards=1", 50.0),
+        ("partitions=1 shards=2", 100.0),
+        ("partitions=8 shards=1", 100.0),
+        ("partitions=8 shards=2", 200.0),
+    ]);
+    let with = |current: f64, advised: f64| {
+        let sides = || points(&[("settings=current", current), ("settings=advised", advised)]).into_iter();
+        let of_chosen = |side| Point { table: "point partitions=8 shards=2".into(), ..side };
+        let found =
+            answers(&all, |_| Plan { confirmations: sides().map(of_chosen).collect(), ..Plan::default() })
+                .answers
+                .remove(0);
+        (
+            pasted(&found).contains("num.shards=2"),
+            pasted(&found).contains("--partitions 8"),
+            found.baseline.unwrap(),
+        )
+    };
+    assert_eq!(
+        with(100.0, 200.0),
+        (true, true, "Confirmed: 2 threads gave 2.0x higher throughput than the current settings.".into())
+    );
+    assert_eq!(
+        with(400.0, 200.0),
+        (false, true, "Keep your current settings: they gave 2.0x higher throughput than 2 threads.".into())
+    );
+    assert!(matches!(with(200.0, 201.0), (false, true, sentence) if sentence.contains("gained nothing")));
+    assert!(answer(&all).baseline.unwrap().starts_with("Not confirmed"));
 }

@@ -43,7 +43,7 @@ pub enum Verdict {
     /// `levels` held the rate, and are not known to differ. The levels in `overloaded` never held it.
     HeldRate { levels: Vec<usize>, overloaded: Vec<usize> },
     /// The segment sizes `levels` are worse, by `gain` or else by missing the rate. No size is recommended, because
-    /// one that was not filled was as good as any.
+    /// one that was not filled was as good as any, or the default was not measured.
     Avoid { levels: Vec<usize>, gain: Option<Gain> },
     /// None of `levels` loses. The 95 % intervals of all differences end below the logarithm `bound`.
     /// Those of any level's advantage over the gain's winner end below `regret`.
@@ -137,7 +137,7 @@ fn largest(gains: impl Iterator<Item = Gain>) -> Option<Gain> {
 /// The levels that take part. A workload is never recommended, so a missed rate does not exclude it.
 pub fn contenders(study: &Study<'_>) -> Vec<usize> {
     let takes_part = |level: &usize| match study.flaw(*level) {
-        Some(Flaw::NotApplied | Flaw::NotSustained | Flaw::NotFilled) => false,
+        Some(Flaw::NotApplied | Flaw::Unusable | Flaw::NotSustained | Flaw::NotFilled) => false,
         Some(Flaw::RateMissed) => !study.factor.is_setting(),
         None => true,
     };

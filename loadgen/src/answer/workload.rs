@@ -50,6 +50,10 @@ impl Points<'_> {
         self.each(|point| Some(point.config[key].as_u64()?.to_string())).filter(|count| count != "0")
     }
 
+    fn text(self, key: &str) -> Option<String> {
+        self.each(|point| Some(point.config[key].as_str()?.to_string()))
+    }
+
     /// `key=value` of a topic setting: as read back from the broker, or else as requested.
     fn setting(self, key: &str) -> Option<String> {
         let values = |point: &&Point| {
@@ -79,6 +83,26 @@ fn producers(all: Points<'_>) -> Option<String> {
     let unacknowledged =
         all.each(|point| Some(point.config["keyed"]["buffer_records"].as_u64()?.to_string()));
     parts.extend(unacknowledged.map(|records| format!("up to {records} unacknowledged records each")));
+    parts.extend(
+        all.each(|point| point.config["batch_bytes"].as_f64().map(size))
+            .map(|sizes| format!("batches of up to {sizes}")),
+    );
+    let linger = |point: &Point| {
+        Some(format!("{} ms", point.config["linger_us"].as_f64().filter(|_| point.is_open_loop())? / 1e3))
+    };
+    parts.extend(all.each(linger).map(|times| format!("linger {times}")));
+    parts.extend(
+        all.text("compression")
+            .filter(|codecs| codecs != "none")
+            .map(|codecs| format!("compression {codecs}")),
+    );
+    let idempotent =
+        all.each(|point| Some(if point.config["idempotent"] == true { "idempotent" } else { "not" }.into()));
+    parts.extend(
+        idempotent
+            .filter(|text| text != "not")
+            .map(|text| text.replace("not or idempotent", "idempotent or not")),
+    );
     let acks = |point: &Point| match point.config["acks"].as_str()? {
         "none" => Some("0".into()),
         "leader" => Some("1".into()),
@@ -123,5 +147,7 @@ fn cluster(all: Points<'_>) -> Option<String> {
     parts.extend(all.count("partitions").filter(|_| !is_swept).map(|count| counted(&count, "partition")));
     parts.extend(all.count("replication_factor").map(|factor| format!("replication factor {factor}")));
     parts.extend(all.setting("min.insync.replicas"));
+    parts.extend(all.text("security_protocol").filter(|protocols| protocols != "PLAINTEXT"));
+    parts.extend(all.text("sasl_mechanism"));
     (!parts.is_empty()).then(|| parts.join(", "))
 }

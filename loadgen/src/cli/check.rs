@@ -6,6 +6,7 @@ use super::{Acks, RunOptions};
 use crate::payload::VERIFIABLE_HEADER_BYTES;
 use crate::plan::{From, Traffic};
 use crate::producer::keyed::single_record_batch_bytes;
+use crate::units::Rate;
 
 impl RunOptions {
     pub(super) fn check(&self, traffic: &Traffic) -> Result<(), String> {
@@ -60,6 +61,12 @@ impl RunOptions {
                 self.lag == Some(0) && self.from == From::Latest,
                 "--lag 0 leaves nothing to read: give a size, or add --from earliest for the existing records".into(),
             ),
+            (
+                self.limits.end_to_end_p99_max.is_some() && (self.consumers == 0 || self.replay),
+                "--end-to-end-p99-max needs --consumers above 0, without --replay".into(),
+            ),
+            (self.limits.p99_max.is_some() && self.producers == 0, "--p99-max needs --producers above 0".into()),
+            (self.limits.rate_min == Some(Rate::Max), "--rate-min needs a figure, such as 100000/s or 50MB/s".into()),
             (self.duration.is_zero(), "--duration must be above 0".into()),
             (self.save_interval < Duration::from_millis(100), "--save-interval must be 100ms or more".into()),
             (

@@ -4,6 +4,7 @@
 //! differ. The broker, its settings and the topic settings may differ, because they are what is compared.
 
 pub mod difference;
+mod regression;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -11,15 +12,17 @@ mod tests;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 
 use crate::answer::consistency;
+use crate::gate;
 use crate::output::{Kind, Output};
 use crate::report::print;
 use crate::run::RunError;
-use crate::stored::{self, Point};
+use crate::stored::{self, Figure, Point};
 use crate::sweep::search;
+use crate::sweep::store::Plan;
 use crate::units::figure;
 use crate::warnings::MergedWarnings;
 use difference::{Difference, Metric, Verdict, test_all};
@@ -35,6 +38,12 @@ pub struct CompareOptions {
     /// Write the comparison as JSON
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,
+    /// Test only this figure, and exit with 1 if B is worse than A by more than --tolerance, or with 3 if the noise hides that
+    #[arg(long, value_enum)]
+    pub metric: Option<Figure>,
+    /// With --metric: by how much B may be worse
+    #[arg(long, value_name = "PERCENT", default_value = "5%", requires = "metric", value_parser = regression::tolerance)]
+    pub tolerance: f64,
 }
 
 /// The fields of a run's config that define the workload. Two runs are compared only if these match.
@@ -67,42 +76,32 @@ const WORKLOAD: [&str; 23] = [
 const OPTIONAL_WORKLOAD: [&str; 5] =
     ["keyed", "compressible_percent", "record_sizes", "payload_content", "commit"];
 
+/// Parts of the runs' warnings that a comparison repeats, besides those that it derives from their figures.
+const PASSED_ON: [&str; 5] =
+    ["load generator", "under-replicated", "pause", "had not read to the end", "never reached a consumer"];
+const JVM_WARMUP_S: f64 = 60.0;
+
 /// The next step after a refusal.
 const SIDE_BY_SIDE: &str = "Measure both with the same workload and parameters, or show them side by side with \
                             `thalweg-loadgen report A B`";
 
-/// Where a metric is in a result.
-#[derive(Clone, Copy)]
-enum Source {
-    /// A JSON pointer into a repeat.
-    Mean(&'static str),
-    /// A kind of latency, and a percentile.
-    Percentile(&'static str, f64),
-}
-
-const METRICS: [(&str, Source); 9] = [
-    ("records/s", Source::Mean("/records_per_second")),
-    ("consumed records/s", Source::Mean("/consumed_records_per_second")),
-    ("p50 us", Source::Percentile("latency", 50.0)),
-    ("p99 us", Source::Percentile("latency", 99.0)),
-    ("p99.9 us", Source::Percentile("latency", 99.9)),
-    ("end to end p99 us", Source::Percentile("end_to_end", 99.0)),
-    ("server CPU s/GB", Source::Mean("/server_cpu_seconds_per_gb")),
-    ("server CPU us/record", Source::Mean("/server_cpu_us_per_record")),
-    ("server memory, peak", Source::Mean("/server_resident_bytes_peak")),
-];
-
-pub fn compare(options: &CompareOptions) -> Result<bool, RunError> {
+pub fn compare(options: &CompareOptions) -> Result<gate::Verdict, RunError> {
     let load = |path: &PathBuf| stored::load(path).map_err(RunError::Options);
-    let mut compared = Comparison::of(&load(&options.a)?, &load(&options.b)?).map_err(RunError::Options)?;
+    let (a, b) = (load(&options.a)?, load(&options.b)?);
+    let figures = options.metric.as_ref().map_or(Figure::value_variants(), std::slice::from_ref);
+    let mut compared = Comparison::of_figures(&a, &b, figures).map_err(RunError::Options)?;
     compared.name_by_source([&options.a, &options.b]);
+    let judge = |figure| regression::judge(&a, &b, figure, options.tolerance);
+    let judgement = options.metric.map(judge).transpose().map_err(RunError::Options)?;
+    let mut document = compared.json();
+    document["gate"] = json!(judgement.as_ref().map(gate::Judgement::verdict));
     let write = |path: &PathBuf| {
-        Output::new(Kind::Comparison, path, &[])?.write(format!("{:#}\n", compared.json()).as_bytes())
+        Output::new(Kind::Comparison, path, &[])?.write(format!("{document:#}\n").as_bytes())
     };
     let written = options.json.as_ref().map(write).transpose();
     print(&compared.table())?;
     written.map_err(RunError::Options)?;
-    Ok(true)
+    Ok(judgement.map_or(Ok(gate::Verdict::Pass), |judgement| judgement.print())?)
 }
 
 pub struct Comparison {
@@ -114,11 +113,16 @@ pub struct Comparison {
 
 impl Comparison {
     pub fn of(a: &[Point], b: &[Point]) -> Result<Self, String> {
+        Self::of_figures(a, b, Figure::value_variants())
+    }
+
+    fn of_figures(a: &[Point], b: &[Point], figures: &[Figure]) -> Result<Self, String> {
         let pairs = pairs(a, b)?;
         for (one, other) in &pairs {
             check_workload(one, other)?;
         }
-        let metrics = pairs.iter().map(|(one, other)| metrics(one, other)).collect::<Result<Vec<_>, _>>()?;
+        let metrics =
+            pairs.iter().map(|(one, other)| metrics(one, other, figures)).collect::<Result<Vec<_>, _>>()?;
         let mut differences_left = test_all(&metrics.concat()).into_iter();
         let mut points = Vec::new();
         for ((one, other), count) in pairs.iter().zip(metrics.iter().map(Vec::len)) {
@@ -312,19 +316,20 @@ fn is_recorded_by_both(a: &Point, b: &Point, key: &str) -> bool {
 }
 
 /// The metrics that both points have.
-fn metrics(a: &Point, b: &Point) -> Result<Vec<Metric>, String> {
+fn metrics(a: &Point, b: &Point, figures: &[Figure]) -> Result<Vec<Metric>, String> {
     for point in [a, b] {
         // A damaged histogram is an error, and not a metric that the point lacks.
         ["latency", "end_to_end"].into_iter().try_for_each(|kind| point.histogram(kind).map(drop))?;
     }
-    let metric = |(name, source): (&str, Source)| {
-        let (a, b, resolution) = match source {
-            Source::Mean(pointer) => (a.sample(pointer)?, b.sample(pointer)?, 0.0),
-            Source::Percentile(kind, p) => (a.percentile(kind, p)?, b.percentile(kind, p)?, 1.0),
-        };
-        Some(Metric { name: name.to_string(), a, b, resolution })
+    let metric = |figure: &Figure| {
+        Some(Metric {
+            name: figure.name().into(),
+            a: figure.of(a)?,
+            b: figure.of(b)?,
+            resolution: figure.resolution(),
+        })
     };
-    Ok(METRICS.into_iter().filter_map(metric).collect())
+    Ok(figures.iter().filter_map(metric).collect())
 }
 
 fn warnings(a: &[Point], b: &[Point], pairs: &[(&Point, &Point)]) -> Vec<String> {
@@ -386,17 +391,38 @@ fn warnings(a: &[Point], b: &[Point], pairs: &[(&Point, &Point)]) -> Vec<String>
             1 => say(format!("1 point is in {side} only")),
             alone => say(format!("{alone} points are in {side} only")),
         }
+        failed_points(points)
+            .into_iter()
+            .for_each(|(name, why)| say(format!("{side}: {name} failed: {why}")));
+        let is_cold = |point: &Point| {
+            point.is_of_jvm() && point.config["warmup_seconds"].as_f64().is_some_and(|s| s < JVM_WARMUP_S)
+        };
+        if points.iter().any(is_cold) {
+            say(format!(
+                "{side} seems to be Kafka, whose JVM is slower in its first minute of load: warm it up, or use --warmup 60s"
+            ));
+        }
         let mut folded = MergedWarnings::default();
         for point in points {
             let name = point.name();
             folded.add_point(&name);
             let changed = consistency::changed_settings(&[point]);
             load_failures(point).iter().chain(&changed).for_each(|text| folded.add(&name, text));
-            point.warnings().filter(|w| w.contains("load generator")).for_each(|w| folded.add(&name, w));
+            point
+                .warnings()
+                .filter(|w| PASSED_ON.iter().any(|words| w.contains(words)))
+                .for_each(|w| folded.add(&name, w));
         }
         folded.sentences().into_iter().for_each(|text| say(format!("{side}: {text}")));
     }
     out
+}
+
+/// The names of the points of a sweep that have a failed measurement, each with its reason.
+fn failed_points(points: &[Point]) -> Vec<(String, String)> {
+    let Some(first) = points.iter().find(|point| point.sweep_point.is_some()) else { return Vec::new() };
+    let plan = Plan::read(&first.origin);
+    plan.points.iter().filter_map(|point| Some((point.name(), plan.failed.get(&point.id)?.clone()))).collect()
 }
 
 /// Warns if one side was measured entirely after the other, because drift of the machine then looks like a difference.

@@ -159,6 +159,7 @@ fn stats(point: &Point, repeat: &Value) -> Result<Stats, String> {
         window_transactions: in_window("transactions_per_second"),
         censored_records: count("censored_records"),
         unsent_records: count("unsent_records"),
+        undelivered_records: count("undelivered_records"),
         unread_consumers: count("unread_consumers"),
         unknown_records: count("unknown_records"),
         resent_batches: count("resent_batches"),

@@ -239,6 +239,9 @@ impl PointData {
         let mut figures =
             BTreeMap::from_iter(metrics.iter().filter_map(|(name, pointer)| Some((*name, p.mean(pointer)?))));
         figures.extend(latencies.get("latency").map(|curve| ("p99_us", curve.percentiles["p99"] as f64)));
+        // The result counts the bytes of batches here, and every other rate those of values.
+        let consumed = figures.get("consumed_records_per_second").map(|records| records * p.record_bytes());
+        figures.extend(consumed.map(|bytes| ("consumed_bytes_per_second", bytes)));
         let (records_per_second, bytes_per_second) = throughput(p);
         let series = series(p);
         Ok(Self {

@@ -7,6 +7,7 @@ mod commands;
 pub mod data;
 mod opening;
 mod script;
+mod table;
 pub mod terminal;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,7 +31,7 @@ pub struct ReportOptions {
     /// Results of `run --json`, and directories of sweeps
     #[arg(value_name = "RUN", required = true)]
     pub runs: Vec<PathBuf>,
-    /// The page to write; without it, only the summary is printed
+    /// The page to write, or with the extension .csv a table of all points; without it, only the summary is printed
     #[arg(long, value_name = "FILE")]
     pub out: Option<PathBuf>,
     /// Also print the figures of every point, and all warnings
@@ -45,7 +46,13 @@ pub fn report(options: &ReportOptions) -> Result<bool, RunError> {
     let mut points = stored::load_all(&options.runs).map_err(RunError::Options)?;
     label_sweeps(&mut points);
     let page = Page::of(&options.title, &points).map_err(RunError::Options)?;
-    let write = |path: &PathBuf| Output::new(Kind::Report, path, &[])?.write(html(&page)?.as_bytes());
+    let write = |path: &PathBuf| match path
+        .extension()
+        .is_some_and(|extension| extension.eq_ignore_ascii_case("csv"))
+    {
+        true => Output::new(Kind::Table, path, &[])?.write(&table::csv(&points).map_err(|e| e.to_string())?),
+        false => Output::new(Kind::Report, path, &[])?.write(html(&page)?.as_bytes()),
+    };
     let written = options.out.as_ref().map(write).transpose();
     print(&if options.details { terminal::details(&page) } else { terminal::summary(&page) })?;
     written.map_err(RunError::Options)?;

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use super::end_offsets::{growth, log_growth, targets};
 use super::jobs::divide;
-use super::{Results, RunError, collect, offsets};
+use super::{Results, RunError, collect, offsets, remarks};
 use crate::audit::{Audit, Seen, audit};
 use crate::catch_up::{CatchUp, Lagging};
 use crate::cli::RunOptions;
@@ -82,6 +82,7 @@ impl Repeat<'_> {
         measured.drain_over_time = observer.close_drain(&plan);
         let outcomes = collect(workers)?;
         add_outcomes(&mut measured, &plan, window, &outcomes);
+        remarks::add(&mut measured, self.options, &plan, window);
         self.results.own_offsets.add(&measured.stats);
         if self.traffic.goal == Goal::CatchUp {
             let seconds = plan.lagging.is_empty().then_some(measured.window_seconds);
@@ -275,6 +276,7 @@ impl Repeat<'_> {
             targets: OnceLock::new(),
             lagging: Lagging::all(if self.traffic.goal == Goal::CatchUp { self.placed.len() } else { 0 }),
             ledger,
+            budget: self.results.budget.clone(),
             failed: AtomicBool::new(false),
         })
     }
@@ -323,9 +325,6 @@ impl Repeat<'_> {
             .start_at()
             .and_then(|at| plan.clock.time_at(window.traffic_start_ns).duration_since(at).ok());
         let notes = [
-            self.traffic.repeats_values_in_batch().then(|| {
-                "--payload-file is smaller than a batch, so its values repeat and compress better than real data".to_string()
-            }),
             (server_cpu_ns.is_none() && !pids.is_empty()).then(|| {
                 "a process of --server-pid has exited, so the brokers' CPU time is unknown".to_string()
             }),

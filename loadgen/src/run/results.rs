@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::deletion::OwnOffsets;
 use crate::access::Access;
+use crate::budget::Budget;
 use crate::cli::RunOptions;
 use crate::measured::{Measured, Target};
 use crate::output::{Kind, Output};
@@ -79,6 +80,7 @@ pub(super) struct Results<'a> {
     pub repeats: Vec<Measured>,
     /// Includes the phases that are not reported, and outlives a run that fails.
     pub own_offsets: Rc<OwnOffsets>,
+    pub budget: Arc<Budget>,
     /// Until then, the end of a repeat saves nothing.
     next_save: Instant,
 }
@@ -98,6 +100,7 @@ impl<'a> Results<'a> {
             target: Arc::new(target),
             repeats: Vec::new(),
             own_offsets,
+            budget: Arc::new(Budget::new(o.max_bytes)),
             next_save: Instant::now(),
         }
     }

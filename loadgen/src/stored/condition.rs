@@ -63,6 +63,12 @@ impl Point {
         }
     }
 
+    /// Whether the broker's topics have Kafka's settings, and not Thalweg's.
+    pub fn is_of_jvm(&self) -> bool {
+        let settings = &self.config["topic_settings"];
+        settings["segment.jitter.ms"].is_string() && settings["durability"].is_null()
+    }
+
     pub fn has_failures(&self) -> bool {
         self.repeats.iter().any(|repeat| repeat["failures"].as_array().is_some_and(|list| !list.is_empty()))
     }

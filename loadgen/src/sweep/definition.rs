@@ -15,6 +15,7 @@ use crate::cli::{Cli, Command, RunOptions};
 
 const MEASUREMENTS_MAX: usize = 100_000;
 
+#[derive(Clone)]
 pub struct Definition<'a> {
     pub options: &'a SweepOptions,
     pub points: Vec<Point>,

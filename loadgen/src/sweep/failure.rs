@@ -6,11 +6,14 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::audit::Audit;
+use crate::budget::ALMOST_FULL;
 use crate::interrupts::Interrupts;
 use crate::wire::error;
 
 /// Parts of the errors that the same command would meet again.
-const PERMANENT_ERRORS: [&str; 9] = [
+const PERMANENT_ERRORS: [&str; 11] = [
+    ALMOST_FULL,
+    "--max-bytes",
     "no such process",
     "INVALID_CONFIG",
     "INVALID_PARTITIONS",
@@ -102,6 +105,10 @@ impl Failure {
             Kind::Other
         };
         Self { reason, kind, document: document.map(Box::new) }
+    }
+
+    pub fn is_of_disk(&self) -> bool {
+        [ALMOST_FULL, "KAFKA_STORAGE_ERROR"].iter().any(|cause| self.reason.contains(cause))
     }
 
     /// Puts the underlying cause before the symptoms that the run saw.

@@ -129,7 +129,7 @@ fn is_unknown(key: &str) -> bool {
 }
 
 /// The settings of `--server-config`, split by whether the sweep's brokers get them.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct ServerFile {
     /// The tuning keys, with the placeholders of config providers resolved.
     pub kept: Settings,

@@ -6,10 +6,11 @@
 //! - On what: the `target` is a running cluster, or a `testbed` of the sweep's own brokers, which `isolation`
 //!   keeps apart from all others. `preflight` has it `review` the settings. A running cluster must keep its
 //!   `fingerprint`.
-//! - How: the `runner` makes each measurement with `measure`, or a [`search`] for the highest rate.
+//! - How: the `runner` makes each measurement with `measure`, or a [`search`] for the highest rate. A `confirmation` follows.
 //! - Files: [`store`] keeps the results, `out_file` the logs and the report, and `scratch` all temporary data.
 
 mod bar;
+mod confirmation;
 mod definition;
 mod estimate;
 mod etcd;
@@ -148,8 +149,16 @@ fn measure_and_publish(
         }
         Err(Stop::Failed(failure)) => return Err(RunError::Options(format!("{}{kept}", failure.reason))),
     };
-    let tally = Runner { sweep, store, target: &mut target, interrupts, topic_findings, directory, log }
-        .measure_all(due);
+    let mut runner = Runner { sweep, store, target: &mut target, interrupts, topic_findings, directory, log };
+    let mut tally = runner.measure_all(due);
+    let is_on_full_disk =
+        sweep.options.server_bin.is_none() && tally.failures.values().any(failure::Failure::is_of_disk);
+    if !tally.is_interrupted && !is_on_full_disk {
+        match confirmation::measure(&mut runner, &sweep.out) {
+            Ok(is_interrupted) => tally.is_interrupted = is_interrupted,
+            Err(why) => try_eprintln!("warning: the advice could not be confirmed: {why}"),
+        }
+    }
     let unclean_stops = target.stop();
     unclean_stops.iter().for_each(|message| try_eprintln!("warning: {message}"));
     let published = summary::publish(store, &sweep.out);

@@ -75,6 +75,9 @@ pub struct SweepOptions {
     /// num.shards of the broker: needs --server-bin
     #[arg(long, value_name = "LIST")]
     pub shards: Option<String>,
+    /// Threads of the load generator; those of the broker are --shards
+    #[arg(long, value_name = "LIST")]
+    pub threads: Option<String>,
     #[arg(long, value_name = "LIST")]
     pub record_size: Option<String>,
     #[arg(long, value_name = "LIST")]
@@ -215,6 +218,7 @@ impl SweepOptions {
             ("replication-factor", &self.replication_factor),
             ("segment-bytes", &self.segment_bytes),
             ("shards", &self.shards),
+            ("threads", &self.threads),
             ("record-size", &self.record_size),
             ("batch-bytes", &self.batch_bytes),
             ("producers", &self.producers),

@@ -10,7 +10,8 @@ use crate::cli::RunOptions;
 
 /// The options of `run` that are the same at every point, or that the sweep sets itself.
 const SWEEP_OPTIONS: &str = "bootstrap-server command-config topic create-topics delete-topics unique-topics topic-config \
-    cpus warmup duration repeats ledger live prometheus label server-pid json hdr start-at save-interval";
+    cpus warmup duration repeats ledger live prometheus label server-pid json hdr start-at save-interval p99-max \
+    end-to-end-p99-max rate-min";
 /// Short names of settings.
 const ALIASES: [(&str, &str); 3] = [
     ("shards", "server.num.shards"),

@@ -18,7 +18,7 @@ const REPLICATION_KEYS: [(&str, Option<&str>); 4] = [
 ];
 
 /// The content of the file. Addresses, directories and swept settings are on each broker's command line.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Properties {
     pub settings: Settings,
     /// The user's settings that were lowered to fit the cluster, as `KEY=VALUE` with the new value.

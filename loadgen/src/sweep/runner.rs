@@ -76,7 +76,14 @@ impl Runner<'_> {
                         .entry(index)
                         .or_default()
                         .extend(earlier.into_iter().chain([failure.reason.clone()]));
+                    // Other applications may need what is left of a running cluster's disks.
+                    let ends_sweep = failure.is_of_disk() && matches!(self.target, Target::Running { .. });
+                    let failure =
+                        if ends_sweep { Failure { kind: Kind::Permanent, ..failure } } else { failure };
                     tally.failures.insert(index, self.keep_failure(point, repeat, failure, &bar));
+                    if ends_sweep {
+                        break;
+                    }
                 }
             }
         }

@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
+use crate::budget::{self, ALMOST_FULL};
 use crate::cli::RunOptions;
+use crate::units::decimal_size as size;
 
-/// A sweep leaves this much free, or a tenth of what was free at its start if that is less.
-const RESERVE_BYTES_MAX: u64 = 1 << 30;
 const FIX: &str = "shorten --duration, lower --rate, add --topic-config retention.bytes=SIZE, or name a larger \
                    disk with --data";
 
@@ -20,8 +20,8 @@ pub struct Space {
 impl Space {
     /// `None` if the file system does not report its size.
     pub fn of(directory: &Path) -> Option<Self> {
-        let free_at_start = free_bytes(directory)?;
-        let reserve = (free_at_start / 10).min(RESERVE_BYTES_MAX);
+        let (total, free_at_start) = total_and_free_bytes(directory)?;
+        let reserve = budget::reserve(total, free_at_start);
         Some(Self { directory: directory.to_path_buf(), free_at_start, reserve })
     }
 
@@ -42,7 +42,7 @@ impl Space {
         let free = free_bytes(&self.directory).filter(|free| *free <= self.reserve)?;
         let (directory, free) = (self.directory.display(), size(free as f64));
         Some(format!(
-            "the disk of {directory} is almost full ({free} free), so the measurement was stopped: {FIX}"
+            "the disk of {directory} {ALMOST_FULL} ({free} free), so the measurement was stopped: {FIX}"
         ))
     }
 
@@ -52,9 +52,14 @@ impl Space {
     }
 }
 
-fn free_bytes(directory: &Path) -> Option<u64> {
+fn total_and_free_bytes(directory: &Path) -> Option<(u64, u64)> {
     let disk = directory.ancestors().find_map(|path| rustix::fs::statvfs(path).ok())?;
-    (disk.f_blocks > 0).then(|| disk.f_bavail.saturating_mul(disk.f_frsize))
+    (disk.f_blocks > 0)
+        .then(|| (disk.f_blocks.saturating_mul(disk.f_frsize), disk.f_bavail.saturating_mul(disk.f_frsize)))
+}
+
+fn free_bytes(directory: &Path) -> Option<u64> {
+    total_and_free_bytes(directory).map(|(_, free)| free)
 }
 
 /// The bytes of record values that a run writes to one replica. A closed loop counts only with its lag.
@@ -64,10 +69,6 @@ pub fn written_bytes(run: &RunOptions) -> f64 {
     // A measurement with a lag ends as soon as the consumers have caught up.
     let time = if run.lag.is_some() { run.warmup } else { run.warmup + run.duration };
     rate.unwrap_or(0.0) * traffic.record_bytes as f64 * time.as_secs_f64() + run.lag.unwrap_or(0) as f64
-}
-
-fn size(bytes: f64) -> String {
-    bytesize::ByteSize(bytes as u64).display().si().to_string()
 }
 
 #[cfg(test)]

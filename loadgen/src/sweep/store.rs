@@ -6,7 +6,7 @@
 //! The directory may hold the user's files too. A file in `results` is the sweep's only if the plan has its
 //! point, and a result must also name that point.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,8 +17,11 @@ use super::fingerprint::Fingerprint;
 use super::identity;
 use super::out_file::{self, at};
 use super::scenario::Point;
+use crate::stored;
 
 pub const PLAN_FILE: &str = "sweep.json";
+/// The subdirectory with the measurements of the advised and the current settings.
+pub const CONFIRMATION: &str = "confirmation";
 const RESULTS: &str = "results";
 /// The key of a running cluster's fingerprint in the plan.
 const CLUSTER: &str = "cluster";
@@ -208,8 +211,9 @@ fn point_id(path: &Path) -> Option<&str> {
 #[derive(Debug, Default)]
 pub struct Plan {
     pub points: Vec<Point>,
-    /// The ids of the points that have a failed measurement.
-    pub failed: BTreeSet<String>,
+    /// The ids of the points that have a failed measurement, each with the reason of one.
+    pub failed: BTreeMap<String, String>,
+    pub confirmations: Vec<stored::Point>,
 }
 
 impl Plan {
@@ -217,10 +221,16 @@ impl Plan {
     pub fn read(directory: &Path) -> Self {
         let points =
             || serde_json::from_value(read(&directory.join(PLAN_FILE))?.get_mut("points")?.take()).ok();
-        let id = |marker: PathBuf| Some(marker.file_stem()?.to_str()?.rsplit_once('-')?.0.to_string());
+        let failure = |marker: PathBuf| {
+            Some((
+                point_id(&marker)?.to_string(),
+                fs::read_to_string(&marker).unwrap_or_default().trim().into(),
+            ))
+        };
         Self {
             points: points().unwrap_or_default(),
-            failed: files(directory, FAILED).filter_map(id).collect(),
+            failed: files(directory, FAILED).filter_map(failure).collect(),
+            confirmations: stored::load(&directory.join(CONFIRMATION)).unwrap_or_default(),
         }
     }
 }
@@ -284,7 +294,7 @@ mod tests {
         let store = begun(directory.path(), &points, &json!({}), false).unwrap();
         store.put_failure(&points[1], 2, "refused", None).unwrap();
         store.put(&points[1], 1, &json!({})).unwrap();
-        assert_eq!(Plan::read(directory.path()).failed, [points[1].id.clone()].into());
+        assert_eq!(Plan::read(directory.path()).failed, [(points[1].id.clone(), "refused".into())].into());
         store.put(&points[1], 2, &json!({})).unwrap();
         assert!(Plan::read(directory.path()).failed.is_empty());
     }

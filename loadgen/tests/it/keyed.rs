@@ -160,7 +160,7 @@ fn the_result_and_the_report_show_the_batches_and_are_not_compared_with_another_
     let run = |duration| {
         let line =
             format!("{} --linger 50ms --json {}", LOAD.replace("200ms", duration), file.path().display());
-        assert!(run::run(&options(&cluster, &line)).unwrap());
+        assert_eq!(run::run(&options(&cluster, &line)).unwrap(), thalweg_loadgen::gate::Verdict::Pass);
         stored::load(file.path()).unwrap()
     };
     // On a stalled machine, a short run may end without an acknowledgement.

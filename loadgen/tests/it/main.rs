@@ -13,6 +13,7 @@ mod pauses;
 mod preparation;
 mod rate;
 mod share_group;
+mod shortfall;
 mod stored;
 mod sweep;
 mod sweep_failure;

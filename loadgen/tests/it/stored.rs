@@ -17,7 +17,7 @@ fn the_partitions_are_those_of_the_topic_and_not_of_the_command_line() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("run.json");
     let line = format!("--warmup 0s --duration 100ms --rate 100/s --json {}", file.display());
-    assert!(run::run(&options(&broker, &line)).unwrap());
+    assert_eq!(run::run(&options(&broker, &line)).unwrap(), thalweg_loadgen::gate::Verdict::Pass);
     let document: Value = serde_json::from_slice(&fs::read(file).unwrap()).unwrap();
     assert_eq!(document["config"]["partitions"], 3);
 }

@@ -5,7 +5,8 @@ mod topics;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io::{self, Read, Write};
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -27,6 +28,8 @@ const CLUSTER_ID_TIMEOUT: Duration = Duration::from_secs(1);
 const REPLY_BYTES_MAX: u64 = 64 << 20;
 /// After this timeout, the search for a leader goes on with the next broker.
 const PROMPT_METADATA_TIMEOUT: Duration = Duration::from_millis(300);
+/// The longest response timeout once the user has asked to stop.
+const INTERRUPTED_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterError {
@@ -102,6 +105,8 @@ pub struct Cluster<'a> {
     /// misconfigured listeners instead.
     expects_failover: bool,
     rotation: usize,
+    /// The brokers that have not responded since the user asked to stop. They are not asked again.
+    given_up: HashSet<SocketAddr>,
 }
 
 /// As in Kafka's clients, a protocol prefix is ignored, and an empty host means localhost.
@@ -119,13 +124,14 @@ fn resolve(address: &str) -> Result<Vec<SocketAddr>, ClusterError> {
     if found.is_empty() { Err(failed(io::ErrorKind::NotFound.into())) } else { Ok(found) }
 }
 
-fn exchange(stream: &mut Stream, request: &[u8], timeout: Duration) -> io::Result<Vec<u8>> {
+fn socket(stream: &Stream) -> &TcpStream {
     match stream {
-        Stream::Plain(socket) => socket.set_read_timeout(Some(timeout))?,
-        Stream::Tls(tls) => tls.sock.set_read_timeout(Some(timeout))?,
+        Stream::Plain(socket) => socket,
+        Stream::Tls(tls) => &tls.sock,
     }
-    stream.write_all(request)?;
-    stream.flush()?;
+}
+
+fn read_frame(stream: &mut Stream) -> io::Result<Vec<u8>> {
     let mut length = [0; 4];
     stream.read_exact(&mut length)?;
     let length = u64::from(u32::from_be_bytes(length));
@@ -155,6 +161,7 @@ impl<'a> Cluster<'a> {
             created: HashSet::new(),
             expects_failover: false,
             rotation: 0,
+            given_up: HashSet::new(),
         }
     }
 
@@ -210,7 +217,11 @@ impl<'a> Cluster<'a> {
     fn connect(&self, addresses: &[SocketAddr], name: &str) -> Result<(SocketAddr, Stream), ClusterError> {
         let mut last = io::Error::from(io::ErrorKind::NotFound);
         for address in addresses {
-            match self.access.connect_within(*address, self.timeout) {
+            if self.given_up.contains(address) {
+                last = io::ErrorKind::TimedOut.into();
+                continue;
+            }
+            match self.access.connect_within(*address, self.timeout()) {
                 Ok(stream) => return Ok((*address, stream)),
                 Err(e) => last = e,
             }
@@ -218,11 +229,39 @@ impl<'a> Cluster<'a> {
         Err(ClusterError::Connect { address: name.to_string(), source: last })
     }
 
+    fn is_interrupted(&self) -> bool {
+        self.interrupts.is_some_and(Interrupts::has_fired)
+    }
+
+    fn timeout(&self) -> Duration {
+        if self.is_interrupted() { self.timeout.min(INTERRUPTED_TIMEOUT) } else { self.timeout }
+    }
+
+    fn exchange(&mut self, address: SocketAddr, stream: &mut Stream, request: &[u8]) -> io::Result<Vec<u8>> {
+        stream.write_all(request)?;
+        stream.flush()?;
+        if let Some(interrupts) = self.interrupts.filter(|interrupts| !interrupts.has_fired())
+            && !interrupts.wait_beside(socket(stream).as_fd(), self.timeout)?
+        {
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
+        socket(stream).set_read_timeout(Some(self.timeout()))?;
+        let frame = read_frame(stream);
+        let has_timed_out = frame.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock);
+        if has_timed_out && self.is_interrupted() && self.timeout >= INTERRUPTED_TIMEOUT {
+            self.given_up.insert(address);
+        }
+        frame
+    }
+
     /// Adds a hint about `security.protocol`: a TLS or SASL listener closes a mismatched connection without
     /// an error response.
     fn with_protocol_hint(&self, source: io::Error) -> io::Error {
         if source.kind() == io::ErrorKind::WouldBlock {
-            return io::Error::new(io::ErrorKind::TimedOut, format!("no response within {:?}", self.timeout));
+            return io::Error::new(
+                io::ErrorKind::TimedOut,
+                format!("no response within {:?}", self.timeout()),
+            );
         }
         let closed = matches!(source.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset);
         if !closed || self.has_responded {
@@ -297,13 +336,13 @@ impl<'a> Cluster<'a> {
         let request = encode(self.correlation);
         let kept = self.connections.remove(&address);
         let (stream, frame) =
-            match kept.and_then(|mut s| exchange(&mut s, &request, self.timeout).ok().map(|f| (s, f))) {
+            match kept.and_then(|mut s| self.exchange(address, &mut s, &request).ok().map(|f| (s, f))) {
                 Some(answered) => answered,
                 // There is no connection yet, or a broker restart closed it. All requests of this client are
                 // safe to retry.
                 None => {
                     let mut stream = self.connect(&[address], &address.to_string())?.1;
-                    let frame = exchange(&mut stream, &request, self.timeout).map_err(|source| {
+                    let frame = self.exchange(address, &mut stream, &request).map_err(|source| {
                         ClusterError::Io { api: api.name, address, source: self.with_protocol_hint(source) }
                     })?;
                     (stream, frame)

@@ -1,7 +1,8 @@
 //! The signals with which a user stops the load generator.
 
 use std::io;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, BorrowedFd};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -14,6 +15,7 @@ use crate::host;
 #[derive(Debug)]
 pub struct Interrupts {
     fd: SignalFd,
+    has_fired: AtomicBool,
 }
 
 impl Interrupts {
@@ -26,7 +28,21 @@ impl Interrupts {
             set.add(Signal::SIGHUP);
         }
         set.thread_block()?;
-        Ok(Self { fd: SignalFd::with_flags(&set, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)? })
+        let fd = SignalFd::with_flags(&set, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)?;
+        Ok(Self { fd, has_fired: AtomicBool::new(false) })
+    }
+
+    /// Whether the user has asked to stop at any time.
+    pub fn has_fired(&self) -> bool {
+        self.has_fired.load(Ordering::Relaxed)
+    }
+
+    /// Waits up to `timeout` for a signal or for input on `socket`; true if either has come. It leaves the signal to [`Self::wait`].
+    pub fn wait_beside(&self, socket: BorrowedFd<'_>, timeout: Duration) -> io::Result<bool> {
+        let mut fds = [self.fd.as_fd(), socket].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
+        let ready = poll(&mut fds, PollTimeout::try_from(timeout).unwrap_or(PollTimeout::MAX));
+        self.has_fired.fetch_or(fds[0].any() == Some(true), Ordering::Relaxed);
+        Ok(ready == Err(nix::errno::Errno::EINTR) || ready? > 0)
     }
 
     /// Waits up to `timeout`; true if the user asked to stop.
@@ -35,7 +51,10 @@ impl Interrupts {
         let timeout = PollTimeout::try_from(timeout).unwrap_or(PollTimeout::MAX);
         match poll(&mut fds, timeout) {
             Ok(0) | Err(nix::errno::Errno::EINTR) => Ok(false),
-            Ok(_) => Ok(self.fd.read_signal()?.is_some()),
+            Ok(_) => {
+                self.has_fired.store(true, Ordering::Relaxed);
+                Ok(self.fd.read_signal()?.is_some())
+            }
             Err(e) => Err(e.into()),
         }
     }

@@ -22,6 +22,7 @@ pub mod access;
 pub mod audit;
 pub mod batch;
 pub mod buckets;
+pub mod budget;
 pub mod catch_up;
 pub mod clock;
 pub mod cluster;

@@ -181,6 +181,14 @@ impl Measured {
         self.offered_records_per_second.map_or(acked, |offered| acked.min(offered))
     }
 
+    /// The rate that a run is about: that of its consumers if they catch up or nothing is produced.
+    pub fn headline_records_per_second(&self) -> f64 {
+        match self.stats.sent_records == 0 || !self.catch_ups.is_empty() {
+            true => self.stats.window_consumed_records as f64 / self.window_seconds.max(1e-9),
+            false => self.records_per_second(),
+        }
+    }
+
     /// Bytes of record values per second.
     pub fn bytes_per_second(&self) -> f64 {
         self.records_per_second() * self.value_bytes()

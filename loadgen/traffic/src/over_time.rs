@@ -154,6 +154,8 @@ pub struct Totals {
     pub acked_requests: u64,
     pub consumed_records: u64,
     pub consumed_bytes: u64,
+    /// From the mean size of the values, because consumers do not decode every record.
+    pub consumed_value_bytes: u64,
     pub errors: u64,
     pub in_flight: u64,
     pub latency: Counts,
@@ -165,6 +167,7 @@ pub struct Totals {
 impl Totals {
     pub fn read(plan: &Plan, servers: &[i32]) -> Self {
         let sum = |f: fn(&Progress) -> u64| plan.progress.iter().map(f).sum::<u64>();
+        let consumed_records = sum(|p| p.consumed_records.load(Ordering::Relaxed));
         let settled = sum(|p| p.settled_batches.load(Ordering::Relaxed));
         Self {
             at_ns: plan.clock.now(),
@@ -173,7 +176,8 @@ impl Totals {
             acked_value_bytes: sum(|p| p.acked_value_bytes.load(Ordering::Relaxed)),
             acked_batches: sum(|p| p.acked_batches.load(Ordering::Relaxed)),
             acked_requests: sum(|p| p.acked_requests.load(Ordering::Relaxed)),
-            consumed_records: sum(|p| p.consumed_records.load(Ordering::Relaxed)),
+            consumed_records,
+            consumed_value_bytes: (consumed_records as f64 * plan.value_bytes()) as u64,
             consumed_bytes: sum(|p| p.consumed_bytes.load(Ordering::Relaxed)),
             errors: sum(|p| p.errors.load(Ordering::Relaxed)),
             in_flight: sum(|p| p.sent_batches.load(Ordering::Relaxed)).saturating_sub(settled),

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::access::Access;
 use crate::buckets::LiveHistogram;
+use crate::budget::Budget;
 use crate::catch_up::Lagging;
 use crate::clock::Clock;
 use crate::cluster::Placed;
@@ -103,10 +104,12 @@ impl Traffic {
         self.rate.records_per_second(self.record_bytes).filter(|_| self.producers > 0)
     }
 
-    /// Whether a compressed batch can hold a value of the payload file twice.
-    pub fn repeats_values_in_batch(&self) -> bool {
+    /// Whether compressed batches of this many records often hold a value of the payload file twice. Those of a keyed producer are a
+    /// random part of what it sends to all `partitions` meanwhile, and a tenth of their values repeat at a fifth of the file.
+    pub fn repeats_values_in(&self, batch_records: f64, partitions: usize) -> bool {
         let Source::File(file) = &self.source else { return false };
-        self.codec != Codec::None && (file.sizes().len() + 1) * self.record_bytes < self.batch_bytes
+        let spread = if self.keyed.is_some() { partitions.min(5) } else { 1 };
+        self.codec != Codec::None && batch_records * spread as f64 > file.sizes().len() as f64
     }
 
     /// Whether a consumer may measure the age of the records, so that each needs its send time.
@@ -234,6 +237,7 @@ pub struct Plan {
     /// Empty unless the goal is to catch up.
     pub lagging: Lagging,
     pub ledger: Option<LedgerWriter>,
+    pub budget: Arc<Budget>,
     pub failed: AtomicBool,
 }
 

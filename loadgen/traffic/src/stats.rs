@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use hdrhistogram::Histogram;
 
+use crate::buckets;
 use crate::consumer::group::GroupStats;
 use crate::consumer::share_group::ShareStats;
 use crate::pause::Stop;
@@ -51,6 +52,15 @@ impl Latency {
             .iter_recorded()
             .for_each(|v| copy.0.saturating_record_n(v.value_iterated_to(), v.count_at_value()));
         copy
+    }
+
+    /// The latencies of one interval of a time series.
+    pub fn of_buckets(samples: &[(usize, u64)]) -> Self {
+        let mut latency = Self::default();
+        for (bucket, records) in samples.iter().filter(|(bucket, _)| *bucket < buckets::BUCKETS) {
+            latency.record((buckets::middle_us(*bucket) * 1000.0) as u64, *records);
+        }
+        latency
     }
 
     pub fn record(&mut self, ns: u64, count: u64) {
@@ -108,6 +118,8 @@ pub struct Stats {
     pub censored_records: u64,
     /// Records of the window that were due and never sent.
     pub unsent_records: u64,
+    /// Records of the window that no consumer received, over all groups. `end_to_end` includes their age at the end of the run.
+    pub undelivered_records: u64,
     /// Consumers that had not read what was produced when the drain ended.
     pub unread_consumers: u64,
     /// Sent, and then the connection was lost or the leader changed: outcome unknown (without idempotence).
@@ -163,6 +175,7 @@ impl Stats {
         }
         self.censored_records += o.censored_records;
         self.unsent_records += o.unsent_records;
+        self.undelivered_records += o.undelivered_records;
         self.unread_consumers += o.unread_consumers;
         self.unknown_records += o.unknown_records;
         self.resent_batches += o.resent_batches;

@@ -144,6 +144,11 @@ pub fn figure(value: f64) -> String {
     }
 }
 
+/// A size in the decimal units of disks: `2.0 GB`.
+pub fn decimal_size(bytes: f64) -> String {
+    bytesize::ByteSize(bytes as u64).display().si().to_string()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

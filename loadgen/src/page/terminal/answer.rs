@@ -28,6 +28,7 @@ pub fn sections(page: &Page) -> Vec<String> {
             page.points.iter().find(|p| p.broker == answer.broker && Some(&p.name) == answer.chosen.as_ref());
         sections.extend(chosen.and_then(|p| Some(probes(&p.name, p.search.as_ref()?, false))));
         sections.push(answer.doubts.iter().map(|doubt| paragraph(doubt, "")).collect());
+        sections.extend(answer.baseline.iter().map(|text| paragraph(text, "")));
         let block = |title: &str, lines: &[String]| format!("{title}:\n  {}\n", lines.join("\n  "));
         sections.push(answer.blocks.iter().map(|one| block(&one.title, &one.lines)).collect());
         sections

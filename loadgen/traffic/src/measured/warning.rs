@@ -238,6 +238,13 @@ impl Measured {
                 ),
             ),
             (
+                s.undelivered_records > 0,
+                format!(
+                    "{} records never reached a consumer; their end-to-end latency is a lower bound",
+                    s.undelivered_records
+                ),
+            ),
+            (
                 s.unknown_records > 0,
                 format!(
                     "{} records were in flight when a connection was lost, a leader changed or the run ended, and may or may not be stored",

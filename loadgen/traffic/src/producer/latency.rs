@@ -83,6 +83,9 @@ pub fn record_batch_ack(
     live.latency_ns_max.fetch_max(now.saturating_sub(batch.intended_ns), Ordering::Relaxed);
     batch.each_intended(|intended, records| live.latency.add(now.saturating_sub(intended), records));
     let Some(window) = assignment.plan.window.get() else { return };
+    if assignment.plan.budget.spend(batch.bytes as u64) {
+        window.cut(now + 1);
+    }
     if window.contains(now) {
         stats.window_acked_records += batch.count;
         if now >= window.start_ns.midpoint(window.end_ns()) {

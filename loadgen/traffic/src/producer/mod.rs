@@ -81,11 +81,12 @@ impl Assignment {
         self.plan.producer_ids.get(self.number as usize).copied().unwrap_or(none)
     }
 
-    /// This producer's share of the rate; `None` in a closed loop.
+    /// This producer's share of the rate, of which each partition gets the same; `None` in a closed loop.
     fn schedule(&self, window: &Window) -> Option<Schedule> {
         let rate = self.plan.traffic.rate.records_per_second(self.plan.traffic.record_bytes)?;
-        let (share, of) = (self.number as usize, self.of as usize);
-        Some(Schedule::new(window.traffic_start_ns, rate / of as f64, share, of))
+        let share =
+            self.partitions.len() as f64 / (self.plan.placed.len() * self.plan.traffic.producers) as f64;
+        Some(Schedule::new(window.traffic_start_ns, rate * share, self.number as usize, self.of as usize))
     }
 
     fn router(&self, partitions: &[u32]) -> Router {
@@ -322,6 +323,9 @@ impl Producer {
     }
 
     fn decide(&self, now: u64, end: u64) -> Next {
+        if self.assignment.plan.budget.is_spent() {
+            return Next::Finished;
+        }
         let first = self.flight.next_record.get();
         let batch = |count: u32, intended_ns| {
             Next::Send(BatchSpec {

@@ -9,6 +9,10 @@ use super::{
 
 pub const SESSION_TIMEOUT_MS: i32 = 10_000;
 pub const REBALANCE_TIMEOUT_MS: i32 = 15_000;
+/// No application offers the first, so a group that chooses another has a foreign member. Without those of Kafka's clients, the
+/// coordinator would refuse that member with an error that is fatal to it.
+const ASSIGNORS: [&str; 6] =
+    [CLIENT_ID, "range", "roundrobin", "sticky", "cooperative-sticky", "RoundRobinAssigner"];
 
 /// Partition numbers by topic.
 pub type Assignment = Vec<(String, Vec<i32>)>;
@@ -61,13 +65,14 @@ pub fn join(correlation: i32, who: &Identity, topics: &[String]) -> Vec<u8> {
     e.i32(REBALANCE_TIMEOUT_MS);
     e.string(&who.member);
     e.string("consumer");
-    e.count(1);
-    // No application offers this assignor, so a coordinator never mixes their members with these.
-    e.string(CLIENT_ID);
-    embedded(&mut e, |e| {
-        e.count(topics.len());
-        topics.iter().for_each(|topic| e.string(topic));
-    });
+    e.count(ASSIGNORS.len());
+    for assignor in ASSIGNORS {
+        e.string(assignor);
+        embedded(&mut e, |e| {
+            e.count(topics.len());
+            topics.iter().for_each(|topic| e.string(topic));
+        });
+    }
     e.finish()
 }
 
@@ -76,6 +81,7 @@ pub struct Joined {
     pub error: i16,
     pub generation: i32,
     pub member: String,
+    pub has_foreign_member: bool,
     /// The id and the topics of each member. Only the group's leader gets them.
     pub members: Vec<(String, Vec<String>)>,
 }
@@ -83,7 +89,7 @@ pub struct Joined {
 pub fn joined(d: &mut Decoder<'_>) -> Result<Joined, WireError> {
     d.i32("throttle")?;
     let (error, generation) = (d.i16("error")?, d.i32("generation")?);
-    d.nullable_string("protocol")?;
+    let has_foreign_member = d.nullable_string("protocol")? != Some(CLIENT_ID) && error == 0;
     d.nullable_string("leader")?;
     let member = owned(d, "member id")?;
     let members = list(d, "members", |d| {
@@ -92,7 +98,7 @@ pub fn joined(d: &mut Decoder<'_>) -> Result<Joined, WireError> {
             embedded_decoder(d, "subscription")?.map(|mut d| list(&mut d, "topics", |d| owned(d, "topic")));
         Ok((id, topics.transpose()?.unwrap_or_default()))
     })?;
-    Ok(Joined { error, generation, member, members })
+    Ok(Joined { error, generation, member, has_foreign_member, members })
 }
 
 pub fn sync(correlation: i32, who: &Identity, assignments: &[(String, Assignment)]) -> Vec<u8> {

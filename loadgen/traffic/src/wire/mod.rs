@@ -2,12 +2,13 @@
 //!
 //! Written apart from the server's codec on purpose, so that no misreading of the protocol hides on both
 //! sides. Every request uses the newest version *without* flexible (tagged) encoding, which Apache Kafka 3.2
-//! and 4.1 both still serve; only [`share`] groups need newer ones. Nothing here does I/O, and nothing allocates by a length field.
+//! and 4.1 both still serve; only [`share`] groups and [`log_dirs`] need newer ones. Nothing here does I/O, and nothing allocates by a length field.
 
 pub mod decode;
 pub mod encode;
 pub mod error;
 pub mod group;
+pub mod log_dirs;
 pub mod request;
 pub mod response;
 pub mod share;
@@ -39,6 +40,7 @@ pub const API_VERSIONS: Api = Api { name: "ApiVersions", key: 18, version: 0 };
 pub const CREATE_TOPICS: Api = Api { name: "CreateTopics", key: 19, version: 4 };
 pub const DELETE_TOPICS: Api = Api { name: "DeleteTopics", key: 20, version: 3 };
 pub const DESCRIBE_CONFIGS: Api = Api { name: "DescribeConfigs", key: 32, version: 3 };
+pub const DESCRIBE_LOG_DIRS: Api = Api { name: "DescribeLogDirs", key: 35, version: 4 };
 pub const FIND_COORDINATOR: Api = Api { name: "FindCoordinator", key: 10, version: 2 };
 pub const ADD_PARTITIONS_TO_TXN: Api = Api { name: "AddPartitionsToTxn", key: 24, version: 0 };
 pub const END_TXN: Api = Api { name: "EndTxn", key: 26, version: 1 };

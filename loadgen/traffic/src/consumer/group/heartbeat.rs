@@ -87,6 +87,7 @@ impl Heartbeats {
             }
         }
         self.leave();
+        self.group.is_left.fetch_or(outcome.is_err(), Ordering::Relaxed);
         (self.stats, outcome)
     }
 
@@ -141,6 +142,13 @@ impl Heartbeats {
         if joined.error == error::MEMBER_ID_REQUIRED {
             (self.next_heartbeat, self.next_commit) = (Instant::now(), Instant::now());
             return Ok(());
+        }
+        if joined.has_foreign_member {
+            // A member that stayed would take the application's partitions, and commit offsets for them.
+            let name = &self.group.name;
+            return Err(ClusterError::Topic(format!(
+                "another program has joined group {name}, so the run has left it; use another --group"
+            )));
         }
         let assignments = self.assign(&joined.members)?;
         let encode = |c| group::sync(c, &self.identity, &assignments);

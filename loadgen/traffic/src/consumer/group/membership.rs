@@ -78,6 +78,7 @@ impl GroupMembership {
                 name,
                 slots: (0..o.consumers).map(|_| Mutex::default()).collect(),
                 positions: begin.iter().copied().map(AtomicI64::new).collect(),
+                is_left: false.into(),
             });
             for member in 0..o.consumers {
                 let coordinator = Coordinator::new(cluster, &group.name);

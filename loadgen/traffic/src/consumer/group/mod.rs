@@ -11,7 +11,7 @@ mod membership;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -31,6 +31,8 @@ pub struct ConsumerGroup {
     slots: Vec<Mutex<Slot>>,
     /// The next offset to read, for each partition index of the run.
     positions: Vec<AtomicI64>,
+    /// A member has met an error that no retry can fix.
+    is_left: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -82,6 +84,9 @@ pub async fn consume(
                 if locked(&group.slots[member]).epoch == epoch {
                     return Ok(());
                 }
+            }
+            None if group.is_left.load(Ordering::Relaxed) => {
+                return Err(io::Error::other(format!("it has left group {}", group.name)));
             }
             None if share.plan.traffic.producers > 0 => tokio::time::sleep(UNASSIGNED_PAUSE).await,
             _ if share.has_nothing_left(window, false, std::iter::empty()) => return Ok(()),

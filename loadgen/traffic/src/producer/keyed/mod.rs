@@ -155,6 +155,7 @@ impl KeyedProducer {
         let (mut accumulator, schedule) = (self.accumulator.borrow_mut(), self.schedule.get());
         let end = window.end_ns();
         let (due, total) = match schedule {
+            Some(_) if self.assignment.plan.budget.is_spent() => return false,
             Some(schedule) => (schedule.due(now), schedule.due(end.saturating_sub(1))),
             None if now < end => (u64::MAX, self.assignment.quota()),
             None => {
