@@ -259,23 +259,6 @@ metadata:
   name: thalweg
 ---
 apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: thalweg-login
-# How brokers and their clients log in. The files are those of the Secret thalweg-certificates.
-data:
-  KAFKA_SECURITY_INTER_BROKER_PROTOCOL: SSL
-  KAFKA_SSL_CLIENT_AUTH: required
-  KAFKA_SSL_KEYSTORE_TYPE: PEM
-  KAFKA_SSL_KEYSTORE_LOCATION: /etc/kafka/secrets/identity.pem
-  KAFKA_SSL_TRUSTSTORE_TYPE: PEM
-  KAFKA_SSL_TRUSTSTORE_LOCATION: /etc/kafka/secrets/trusted.pem
-  KAFKA_ETCD_SSL_KEYSTORE_TYPE: PEM
-  KAFKA_ETCD_SSL_KEYSTORE_LOCATION: /etc/kafka/secrets/identity.pem
-  KAFKA_ETCD_SSL_TRUSTSTORE_TYPE: PEM
-  KAFKA_ETCD_SSL_TRUSTSTORE_LOCATION: /etc/kafka/secrets/ca.pem
----
-apiVersion: v1
 kind: Service
 metadata:
   name: thalweg
@@ -310,8 +293,6 @@ spec:
     metadata:
       labels:
         app.kubernetes.io/name: thalweg
-      annotations:
-        thalweg/login: fd531e1e9b5c2388
     spec:
       # A Service named kafka or etcd would add variables that look like settings.
       enableServiceLinks: false
@@ -340,8 +321,6 @@ spec:
           ports:
             - {name: kafka, containerPort: 9092}
             - {name: metrics, containerPort: 9405}
-          envFrom:
-            - configMapRef: {name: thalweg-login}
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -353,6 +332,17 @@ spec:
               value: "https://thalweg-etcd-0.thalweg-etcd.$(POD_NAMESPACE).svc:2379,\
                 https://thalweg-etcd-1.thalweg-etcd.$(POD_NAMESPACE).svc:2379,\
                 https://thalweg-etcd-2.thalweg-etcd.$(POD_NAMESPACE).svc:2379"
+            # How brokers and their clients log in. The files are those of the Secret thalweg-certificates.
+            - {name: KAFKA_ETCD_SSL_KEYSTORE_LOCATION, value: "/etc/kafka/secrets/identity.pem"}
+            - {name: KAFKA_ETCD_SSL_KEYSTORE_TYPE, value: "PEM"}
+            - {name: KAFKA_ETCD_SSL_TRUSTSTORE_LOCATION, value: "/etc/kafka/secrets/ca.pem"}
+            - {name: KAFKA_ETCD_SSL_TRUSTSTORE_TYPE, value: "PEM"}
+            - {name: KAFKA_SECURITY_INTER_BROKER_PROTOCOL, value: "SSL"}
+            - {name: KAFKA_SSL_CLIENT_AUTH, value: "required"}
+            - {name: KAFKA_SSL_KEYSTORE_LOCATION, value: "/etc/kafka/secrets/identity.pem"}
+            - {name: KAFKA_SSL_KEYSTORE_TYPE, value: "PEM"}
+            - {name: KAFKA_SSL_TRUSTSTORE_LOCATION, value: "/etc/kafka/secrets/trusted.pem"}
+            - {name: KAFKA_SSL_TRUSTSTORE_TYPE, value: "PEM"}
             - {name: KAFKA_LISTENERS, value: "SSL://:9092"}
             - {name: KAFKA_ADVERTISED_LISTENERS, value: "SSL://$(POD_NAME).thalweg.$(POD_NAMESPACE).svc:9092"}
             - {name: KAFKA_DEFAULT_REPLICATION_FACTOR, value: "3"}

@@ -1,6 +1,6 @@
 {{/* The brokers' settings, as variables. */}}
 
-{{/* How brokers and their clients log in. */}}
+{{/* How brokers and their clients log in. It is part of the pod's template, so that an outdated pod restarts as it was. */}}
 {{- define "thalweg.login" -}}
 {{- $files := .Values.tls.files -}}
 {{- $secret := "/etc/kafka/secrets" -}}

@@ -7,14 +7,6 @@ metadata:
   name: {{ $name }}
 ---
 apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: {{ $name }}-login
-# How brokers and their clients log in. The files are those of the Secret {{ include "thalweg.tlsSecret" . }}.
-data:
-  {{- include "thalweg.login" . | nindent 2 }}
----
-apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}
@@ -62,9 +54,12 @@ spec:
     metadata:
       labels:
         app.kubernetes.io/name: {{ $name }}
+      {{- $annotations := deepCopy .Values.podAnnotations }}
+      {{- with .Values.tls.authorities }}{{ $_ := set $annotations "thalweg/authorities" (sha256sum . | trunc 16) }}{{ end }}
+      {{- with $annotations }}
       annotations:
-        {{- $login := print (include "thalweg.login" .) .Values.tls.authorities | sha256sum | trunc 16 }}
-        {{- merge (dict "thalweg/login" $login) .Values.podAnnotations | toYaml | nindent 8 }}
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
     spec:
       {{- include "thalweg.pod" (dict "root" . "values" .Values "seccompProfile" .Values.seccompProfile) | nindent 6 }}
       {{- include "thalweg.spread" (dict "root" . "name" $name) | nindent 6 }}
@@ -118,8 +113,6 @@ spec:
             - {name: external, containerPort: 9094}
             {{- end }}
             - {name: metrics, containerPort: 9405}
-          envFrom:
-            - configMapRef: {name: {{ $name }}-login}
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -130,6 +123,10 @@ spec:
             - name: KAFKA_ETCD_ENDPOINTS
               value: "{{ range until (int .Values.etcd.replicas) }}{{ if . }},\
                 {{ end }}https://{{ $name }}-etcd-{{ . }}.{{ $name }}-etcd.$(POD_NAMESPACE).svc:2379{{ end }}"
+            # How brokers and their clients log in. The files are those of the Secret {{ include "thalweg.tlsSecret" . }}.
+            {{- range $key, $value := include "thalweg.login" . | fromYaml }}
+            - {name: {{ $key }}, value: {{ quote $value }}}
+            {{- end }}
             {{- include "thalweg.listeners" . | nindent 12 }}
             {{- include "thalweg.settings" . | trim | nindent 12 }}
             {{- with .Values.env }}

@@ -38,8 +38,6 @@ class Volumes:
 
     def variables(self, container: Object) -> dict[str, str]:
         found = {"KUBERNETES_SERVICE_HOST": GATEWAY, "KUBERNETES_SERVICE_PORT": str(PORT)}
-        for source in container.get("envFrom", []):
-            found |= {key: value.decode() for key, value in self.data("configmaps", source["configMapRef"]["name"]).items()}
         for one in container.get("env", []):
             found[one["name"]] = field(self.pod, one["valueFrom"]) if "valueFrom" in one else expand(one.get("value", ""), found)
         return found
