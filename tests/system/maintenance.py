@@ -202,7 +202,10 @@ def retire_dead_broker(cluster: Maintained) -> None:
     cluster.start(3)
     if cluster.keeps_members:
         cluster.stop(3)
+        # A broker that is down stands in the way of a plan, which an empty one does not need.
+        cluster.stop(1)
         cluster.run(execute, "no longer a member")
+        cluster.start(1)
         cluster.run(execute, "nothing to decommission", code=1)
         cluster.start(3)
     cluster.kill(1)

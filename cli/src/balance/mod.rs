@@ -174,11 +174,19 @@ impl Run<'_> {
     }
 
     fn execute(&mut self, snapshot: Snapshot) -> Result<(), Failure> {
+        // Brokers that are down and empty need no plan, so what stands in the way of one does not keep them. Otherwise it changes nothing.
+        let leaving = &self.options.leaving;
+        let needs_plan =
+            leaving.is_empty() || proposal::absent(&snapshot.view, leaving).len() < leaving.len();
+        let proposal = match self.propose(&snapshot) {
+            Err(refusal) if needs_plan => return Err(refusal),
+            proposal => proposal.ok(),
+        };
         // A broker that an interrupted run has emptied may have been stopped, which looks the same as a mistyped id.
         if let Err(unknown) = self.unregister_absent(&snapshot) {
             return self.release_after(Err(unknown));
         }
-        let proposal = self.propose(&snapshot)?;
+        let Some(proposal) = proposal else { return self.conclude(&snapshot) };
         report::plan(self.out, &proposal, self.options)?;
         let delegates = snapshot.balancer.is_some() && !self.throttle.is_set();
         let moved = self

@@ -52,8 +52,7 @@ pub enum Command {
     SetPaused(bool),
     /// `()`.
     Order(Order),
-    /// `()`.
-    /// Only the work of the order counts, and not its options.
+    /// `()`. Only the work of the order counts, and not its options.
     Cancel(Order),
     /// [`StopResponse`](crate::stop::StopResponse).
     MayStop(StopRequest),
