@@ -38,9 +38,11 @@ admin() {
   /tools/thalweg "$@" --bootstrap-server "$(bootstrap 9092)" --command-config /tmp/admin.properties
 }
 
-# The ids of the brokers whose state and replicas, as `thalweg balancer` shows them, match the pattern. None if the cluster cannot tell.
-brokers_in() { # PATTERN
-  { admin balancer --json 2>/dev/null || true; } | sed 's/"id":/\n/g' | awk -v pattern="^($1)\$" '
-    function field(key) { return match($0, "\"" key "\":(\"[^\"]*\"|[0-9]+)") ? substr($0, RSTART + length(key) + 3, RLENGTH - length(key) - 3) : "" }
-    NR > 1 { row = field("state") " " field("replicas"); gsub("\"", "", row); if (row ~ pattern) print $0 + 0 }'
+# A line "ID RACK STATE REPLICAS" for each broker of `thalweg balancer`, with - for no rack. None if the cluster cannot tell.
+broker_rows() {
+  { admin balancer --json 2>/dev/null || true; } | sed 's/"id":/\n/g' | awk '
+    function field(key) { return match($0, "\"" key "\":(\"[^\"]+\"|[0-9]+)") ? substr($0, RSTART + length(key) + 3, RLENGTH - length(key) - 3) : "-" }
+    NR > 1 { row = ($0 + 0) " " field("rack") " " field("state") " " field("replicas"); gsub("\"", "", row); print row }'
 }
+
+brokers_in() { broker_rows | sed -En "s/^([0-9]+) [^ ]+ ($1)\$/\1/p"; } # PATTERN of "STATE REPLICAS"

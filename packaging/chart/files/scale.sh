@@ -10,11 +10,24 @@ decommission() { # ID...
   [ $# = 1 ] || for id; do decommission "$id" || return 1; done
 }
 
+# Ordinals say nothing about zones. With uneven zones, partitions span fewer of them, and a pod of the fullest cannot be scheduled again.
+check_zones() { # RUNNING
+  local uneven
+  uneven=$(broker_rows | awk -v replicas="$REPLICAS" '
+    $2 != "-" { count[$2] += ($1 < replicas) }
+    END { least = replicas
+          for (zone in count) { text = text " " zone "=" count[zone]; if (count[zone] < least) least = count[zone]; if (count[zone] > most) most = count[zone] }
+          if (most - least > 1) print text }')
+  [ -z "$uneven" ] || die "The brokers that would remain are spread unevenly over the zones:$uneven. Keep replicas=$1, or first move one \
+of them out of the fullest zone: cordon that zone's nodes, and replace the pod's volume as in \"Lost volumes\" of docs/kubernetes.md."
+}
+
 # Runs before the StatefulSet changes, so a failure leaves it as it is.
 empty_leaving_brokers() {
   local running
   running=$(kube get statefulset "$NAME" --ignore-not-found -o 'jsonpath={.spec.replicas}')
   [ "${running:-0}" -gt "$REPLICAS" ] || return 0
+  check_zones "$running"
   say "Moving all replicas off the brokers from $REPLICAS on."
   # shellcheck disable=SC2046
   decommission $(seq "$REPLICAS" $((running - 1))) ||

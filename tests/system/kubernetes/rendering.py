@@ -145,9 +145,22 @@ def the_examples_of_the_page_give_a_certificate_and_all_alerts(home: Path) -> No
         expect(f"{alert} selects only the job {job}", set(selectors) == {f'{{job="{job}"'}, expression)
 
 
+def a_scale_down_that_would_leave_the_zones_uneven_is_refused(_home: Path) -> None:
+    def check(racks: str, code: int) -> str:
+        brokers = [{"id": number, "rack": rack, "state": "running", "replicas": 1} for number, rack in enumerate(racks)]
+        status = json.dumps({"brokers": brokers}, separators=(",", ":"))
+        script = f". {CHART}/files/hook.sh; . {CHART}/files/scale.sh; admin() {{ echo '{status}'; }}; REPLICAS=3; check_zones 4"
+        return run("bash", "-c", script, code=code)
+
+    check("abca", 0)
+    said = check("aabc", 1)
+    expect("the refusal names the zones", all(count in said for count in ("a=2", "b=1", "c=0")), said)
+
+
 def run_all(home: Path) -> None:
     for test in (the_sample_and_the_version_are_current, bad_values_are_refused_with_the_fix, every_value_has_an_effect,
                  settings_reach_the_broker_unchanged, a_new_chart_version_or_more_brokers_change_no_pod,
-                 only_old_kubernetes_needs_a_cluster_role, the_examples_of_the_page_give_a_certificate_and_all_alerts):
+                 only_old_kubernetes_needs_a_cluster_role, the_examples_of_the_page_give_a_certificate_and_all_alerts,
+                 a_scale_down_that_would_leave_the_zones_uneven_is_refused):
         test(home)
         print(test.__name__.replace("_", " "), flush=True)

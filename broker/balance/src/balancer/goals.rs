@@ -381,6 +381,7 @@ impl Drafting<'_> {
             return self.propose(all, BalancerMode::Full, gate);
         }
 
+        filling.retain(|id| survey.seen.brokers.get(id).is_some_and(|broker| broker.is_member));
         let gain = |id: i32| all.iter().filter(|one| one.added().any(|added| added == id)).count();
         filling.extend(
             cluster.brokers.iter().map(|broker| broker.id).filter(|id| gain(*id) > survey.replica_count(*id)),

@@ -157,9 +157,13 @@ impl Presence {
             .is_some_and(|since| seen.now.saturating_sub(since) >= seen.config.heal_delay + settle);
         let urgent = unsettled(if unready.is_empty() { settle.min(URGENT_SETTLE) } else { settle })
             .filter(|_| !is_overdue);
+        // A broker that returns with a full disk catches up only once that is relieved.
+        let needs_room = permit
+            .and_then(|permit| survey.load(permit.broker))
+            .is_some_and(|load| load.disks.is_fuller_than(seen.config.limit_percent));
         Gates {
             outage: outage(survey),
-            urgent: restart().or(urgent),
+            urgent: restart().filter(|_| !needs_room).or(urgent),
             optional: restart().or_else(awaited).or_else(|| unsettled(settle)),
             ordered: restart().or_else(|| awaited().filter(|_| quiet < settle)),
         }

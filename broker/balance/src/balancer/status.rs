@@ -118,6 +118,20 @@ fn notes(survey: &Survey<'_>, agenda: &Agenda) -> Vec<Note> {
         .iter()
         .filter_map(|stage| stage.gate.clone())
         .for_each(|gate| tell(gate, PartitionList::default()));
+    let is_awaited = |id: &&i32| {
+        matches!(survey.standing(**id), Standing::Away | Standing::InMaintenance)
+            && survey.replica_count(**id) > 0
+    };
+    let away = Vec::from_iter(seen.brokers.keys().filter(is_awaited));
+    if !away.is_empty() {
+        tell(
+            format!(
+                "Partitions lack their replicas on {}. The balancer waits for a return.",
+                crate::stop::brokers(away)
+            ),
+            PartitionList::default(),
+        );
+    }
     let lagging = PartitionList::from_iter(startable(survey, agenda, false).map(|one| &one.topic_partition));
     if !lagging.is_empty() {
         tell("Some moves wait until their partitions' replicas are in sync.".to_owned(), lagging);
@@ -227,7 +241,7 @@ fn brokers(survey: &Survey<'_>, paces: &BTreeMap<i32, Pace>) -> Vec<BrokerStatus
 fn state(survey: &Survey<'_>, id: i32) -> String {
     let seen = survey.seen;
     let absence = survey.presence.absence(id, seen.now);
-    let heals = seen.mode() >= BalancerMode::Heal && survey.replica_count(id) > 0;
+    let heals = seen.mode() >= BalancerMode::Heal && !seen.intent.is_paused && survey.replica_count(id) > 0;
     match survey.standing(id) {
         _ if survey.is_leaving(id) => "leaving".to_owned(),
         Standing::Running if !seen.brokers[&id].is_member => "unregistered".to_owned(),

@@ -156,6 +156,18 @@ fn no_new_broker_leads_much_more_than_its_share_while_several_are_filled() {
 }
 
 #[test]
+fn the_permit_of_a_broker_whose_disk_is_full_does_not_hold_up_its_relief() {
+    let mut model = settled("-----");
+    model.permit(StopRequest { broker: 0, ..StopRequest::default() });
+    model.fill_disk(0, 85);
+    model.run(minutes(1));
+    assert_eq!(model.started, []);
+    model.fill_disk(0, 99);
+    model.run(minutes(1));
+    assert!(model.intent.permit.is_some() && model.is_moving());
+}
+
+#[test]
 fn a_rebalance_fills_no_disk_that_the_relief_would_empty_again() {
     let mut model = settled("---");
     model.join('-');
