@@ -50,7 +50,7 @@ def expect_java_errors(java: Agent, addresses: list[str]) -> None:
 
 def replace_kafka(home: Path, kinds: tuple[str, ...], java: Agent) -> None:
     # A member that leaves while its coordinator returns to the preferred broker would stay for its whole session.
-    settings = {"auto.leader.rebalance.enable": "false"}
+    settings: dict[str, object] = {"auto.leader.rebalance.enable": "false"}
     with running_cluster(home, kinds, settings) as cluster, closing(Router(cluster.addresses)) as router:
         (kafka,) = (broker for broker in cluster.brokers if broker.kind == "kafka")
         others = [broker for broker in cluster.brokers if broker is not kafka]

@@ -98,7 +98,7 @@ pub(super) fn can_start(one: &Move, partition: &PartitionState) -> bool {
 }
 
 /// A move that replaces several replicas, cut down to the first: one whose broker is away if there is any, in the same rack if possible.
-/// The leadership stays, unless the planned leader can take it.
+/// The leader is replaced last, because the next plan may not need the other copies.
 fn first_step(survey: &Survey<'_>, one: &Move) -> Move {
     let removed = one.from.iter().copied().filter(|id| !one.to.contains(id));
     if one.copies() < 2 || one.from.len() != one.to.len() {
@@ -109,12 +109,9 @@ fn first_step(survey: &Survey<'_>, one: &Move) -> Move {
     let narrows = |old: i32, new: i32| {
         one.from.iter().any(|id| *id != old && rack(*id).is_some() && rack(*id) == rack(new))
     };
-    let leads = |old: i32, new: i32| (old == one.from[0], new != one.to[0]);
     let first = pairs.min_by_key(|(old, new)| {
-        (!survey.standing(*old).is_absent(), narrows(*old, *new), leads(*old, *new))
+        (!survey.standing(*old).is_absent(), narrows(*old, *new), *old == one.from[0])
     });
     let replace = |id: &i32| first.filter(|(old, _)| old == id).map_or(*id, |(_, new)| new);
-    let mut to = Vec::from_iter(one.from.iter().map(replace));
-    to.sort_by_key(|id| *id != one.to[0]);
-    Move { to, ..one.clone() }
+    Move { to: one.from.iter().map(replace).collect(), ..one.clone() }
 }
