@@ -140,7 +140,8 @@ def changes_that_others_make_during_a_run_are_reported(work: Path, server: Serve
 def an_application_that_joins_the_group_gets_its_records(work: Path, server: Server) -> None:
     measure(server.bootstrap, work / "load.log", work / "invoices.json", "--topic", "invoices", "--create-topics",
             "--rate", "100/s", *BRIEF, timeout_s=180)
-    read = ("console-consumer", "--topic", "invoices", "--group", "billing", "--from-beginning", "--max-messages", "50")
+    read = ("console-consumer", "--topic", "invoices", "--group", "billing", "--from-beginning", "--max-messages", "50",
+            "--property", "print.value=false")
     code, result = disturbed(work, server, "shared", lambda: tool(server, *read), "--consumers", "1", "--group", "billing")
     expect(code == 1 and any("has joined group billing" in text for text in result["failures"]), f"{result['failures']}")
 
