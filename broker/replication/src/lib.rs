@@ -33,6 +33,7 @@ mod divergence;
 mod early;
 mod electability;
 mod fetcher;
+mod history;
 mod leadership;
 mod membership;
 mod proposal;
@@ -47,6 +48,7 @@ mod throttle;
 mod tier;
 
 pub use fetcher::{FETCH_AHEAD_FEATURE, FETCHER_SOFTWARE};
+pub use history::HistoryEnd;
 pub use leadership::{Assignment, Fetched};
 pub use membership::{DiskState, Membership, RoleSource};
 pub use replica_manager::{

@@ -6,8 +6,6 @@
 
 use std::rc::Rc;
 
-use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::OffsetForLeaderEpochResponse;
 use thalweg_engine_core::error::AppendError;
 use thalweg_engine_core::log::Log;
 use thalweg_engine_core::unit::Offset;
@@ -16,9 +14,10 @@ use thalweg_runtime::first_of;
 
 use super::home::Division;
 use super::position::PartitionFetch;
-use super::request::{self, LOCAL_START, LOG_START, OFFSET_FOR_LEADER_EPOCH, PENDING_UPLOAD, Query};
+use super::request::{self, LOCAL_START, LOG_START, PENDING_UPLOAD, Query};
 use super::{Context, Leader};
 use crate::bounds::REMOTE_RESTART_BACKOFF;
+use crate::history::HistoryEnd;
 use crate::tier::{RemoteState, RemoteTier, SegmentEnd};
 
 /// Where the log restarts.
@@ -187,22 +186,18 @@ impl Inquiry<'_> {
         if end.last_epoch < 0 {
             return Ok(true);
         }
-        let (key, version) = OFFSET_FOR_LEADER_EPOCH;
-        let request = request::epoch_end(
-            self.context,
-            &self.fetch.replica.name().topic,
-            &self.fetch.position,
-            end.last_epoch,
+        let (key, version) = HistoryEnd::API;
+        let end = HistoryEnd { last_epoch: end.last_epoch, next_offset: end.next_offset };
+        let request = end.request(
+            self.context.broker_id().into(),
+            self.fetch.replica.name(),
+            self.fetch.position.leader_epoch,
         );
-        let response = self.peer.client_request(key, version, &request).await;
-        let failed = |cause: String| format!("OffsetForLeaderEpoch failed: {cause}");
-        let response: OffsetForLeaderEpochResponse = response.map_err(|error| failed(error.to_string()))?;
-        let found = response.topics.first().and_then(|topic| topic.partitions.first());
-        let found = found.ok_or_else(|| failed("the response lacks the partition".to_owned()))?;
-        match ResponseError::try_from_code(found.error_code) {
-            Some(error) => Err(failed(error.to_string())),
-            None => Ok(found.leader_epoch == end.last_epoch && found.end_offset >= end.next_offset),
-        }
+        let response =
+            self.peer.client_request(key, version, &request).await.map_err(|error| error.to_string());
+        response
+            .and_then(|response| end.is_in(&response))
+            .map_err(|cause| format!("OffsetForLeaderEpoch failed: {cause}"))
     }
 }
 

@@ -4,11 +4,7 @@ use std::io;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic, ReplicaState};
-use kafka_protocol::messages::offset_for_leader_epoch_request::{
-    OffsetForLeaderPartition, OffsetForLeaderTopic,
-};
-use kafka_protocol::messages::{BrokerId, FetchRequest, OffsetForLeaderEpochRequest, TopicName};
-use kafka_protocol::protocol::StrBytes;
+use kafka_protocol::messages::{BrokerId, FetchRequest};
 use thalweg_engine_core::unit::Offset;
 use thalweg_net::{NamedPartition, Peer, listed_offset};
 use thalweg_protocol::fetch::SEND_FROM_TAG;
@@ -25,7 +21,6 @@ const FETCH: (i16, i16) = (1, 13);
 /// The first Fetch version with the follower's broker epoch (KIP-903). Every broker under a KRaft controller
 /// of 3.9 or later supports it.
 const FETCH_WITH_BROKER_EPOCH: (i16, i16) = (1, 15);
-pub(super) const OFFSET_FOR_LEADER_EPOCH: (i16, i16) = (23, 4);
 /// The codec's last version of ListOffsets. Version 11 has the same fields.
 const LIST_OFFSETS_LAYOUT_MAX: i16 = 10;
 
@@ -113,22 +108,4 @@ pub(super) async fn leader_offset(
     let request = partition.list_offsets(BrokerId(context.broker_id()), position.leader_epoch, timestamp);
     let versions = (version, version.min(LIST_OFFSETS_LAYOUT_MAX));
     Ok(listed_offset(&peer.client_request_as(LIST_OFFSETS.0, versions, &request).await?).map(Offset::new))
-}
-
-/// Asks where `epoch` ends in the leader's log.
-pub(super) fn epoch_end(
-    context: &Context,
-    topic: &str,
-    position: &Position,
-    epoch: i32,
-) -> OffsetForLeaderEpochRequest {
-    let name = TopicName(StrBytes::from_string(topic.to_owned()));
-    let partition = OffsetForLeaderPartition::default()
-        .with_partition(position.id.index)
-        .with_current_leader_epoch(position.leader_epoch)
-        .with_leader_epoch(epoch);
-    let topic = OffsetForLeaderTopic::default().with_topic(name).with_partitions(vec![partition]);
-    OffsetForLeaderEpochRequest::default()
-        .with_replica_id(BrokerId(context.broker_id()))
-        .with_topics(vec![topic])
 }

@@ -16,6 +16,7 @@ use thalweg_runtime::{InTurns, detached_call_on, on_all_shards};
 use uuid::Uuid;
 
 use super::ReplicaManager;
+use crate::history::HistoryEnd;
 
 /// Why a log is a stray.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,8 +47,8 @@ pub struct FoundLog {
     pub name: TopicPartition,
     /// The leader epoch of the last role that this process has been given for it.
     pub role_epoch: Option<i32>,
-    /// The leader epoch of its last record, and its high watermark. None if it has never had a record.
-    pub reach: Option<(i32, i64)>,
+    /// None if it has never had a record.
+    pub end: Option<HistoryEnd>,
 }
 
 impl ReplicaManager {
@@ -78,15 +79,15 @@ impl ReplicaManager {
             async move {
                 let mut found = Vec::new();
                 let mut note = |log: Option<Rc<Log>>| {
-                    found.extend(
-                        log.filter(|log| is_wanted(&there, log)).map(|log| FoundLog {
-                            id: log.id(),
-                            name: log.name().clone(),
-                            role_epoch: there.role_epoch(log.id()),
-                            reach: (log.end() > Offset::ZERO)
-                                .then(|| (log.last_epoch(), log.high_watermark().get())),
+                    found.extend(log.filter(|log| is_wanted(&there, log)).map(|log| FoundLog {
+                        id: log.id(),
+                        name: log.name().clone(),
+                        role_epoch: there.role_epoch(log.id()),
+                        end: (log.end() > Offset::ZERO).then(|| HistoryEnd {
+                            last_epoch: log.last_epoch(),
+                            next_offset: log.end().get(),
                         }),
-                    );
+                    }));
                 };
                 match &*among {
                     Some(ids) => {

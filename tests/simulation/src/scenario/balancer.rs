@@ -7,8 +7,9 @@ use thalweg_controller_model::EtcdFault;
 
 use super::Stage;
 use crate::check;
+use crate::client::Acks;
 use crate::history::Partition;
-use crate::workload::{eventually, rebalance};
+use crate::workload::{eventually, producer, rebalance};
 
 pub const SETTINGS: [(&str, &str); 4] = [
     ("balancer.mode", "auto"),
@@ -123,6 +124,21 @@ pub async fn a_replaced_broker_keeps_a_log_whose_records_it_cannot_find_elsewher
     let is_kept = || stage.strays().iter().any(|(broker, name)| *broker == 1 && name.contains("t-0"));
     assert!(stage.cluster.within_ms(60_000, is_kept).await, "the log is not set aside");
     holders.iter().for_each(|id| stage.cluster.start(*id));
+}
+
+/// The record lies beyond the high watermark that the broker recovers.
+pub async fn a_replaced_broker_keeps_a_log_whose_last_record_the_leader_lacks(mut stage: Stage) {
+    let partition = stage.partition(&[1, 2]).await;
+    stage.block(1, 2);
+    assert_eq!(producer::write(&mut stage.client, &partition, Acks::Leader).await, Ok(()));
+    stage.cluster.sleep_ms(200).await;
+    stage.cluster.kill(1);
+    stage.unblock(1, 2);
+    stage.wait_until_empty(1).await;
+    stage.write(&partition).await;
+    stage.cluster.start(1);
+    let is_kept = || stage.strays().iter().any(|(broker, name)| *broker == 1 && name.contains("t-0"));
+    assert!(stage.cluster.within_ms(60_000, is_kept).await, "the log is not set aside");
 }
 
 pub async fn a_rolling_restart_with_permits_keeps_the_minimum_and_copies_nothing(mut stage: Stage) {

@@ -1,33 +1,24 @@
 //! Lets a broker that returns after the balancer has replaced it delete its former logs, which would otherwise fill its disks as strays.
 //!
 //! That takes two proofs, because the store may be an older copy: its intent names this broker as replaced, and the partition's leader
-//! has the records that the log knows to be committed.
+//! has all of the log's records. The high watermark would not do, because after a crash it is that of the last checkpoint.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
-use kafka_protocol::messages::offset_for_leader_epoch_request::{
-    OffsetForLeaderPartition, OffsetForLeaderTopic,
-};
-use kafka_protocol::messages::{
-    BrokerId, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, TopicName,
-};
-use kafka_protocol::protocol::StrBytes;
 use thalweg_balance::Intent;
 use thalweg_engine_core::reactor::Io;
 use thalweg_metadata::Endpoint;
 use thalweg_net::{BrokerDirectory, Connector, PeerPool};
 use thalweg_node_store::{Session, StoreError};
-use thalweg_replication::FoundLog;
+use thalweg_replication::{FoundLog, HistoryEnd};
 
 use super::super::member::ClusterMember;
 use crate::bounds::BALANCER_CALL_MAX;
 use crate::members::MembersNode;
 use crate::node::{StateNode, path};
-
-const OFFSET_FOR_LEADER_EPOCH: (i16, i16) = (23, 4);
 
 /// The brokers that have taken over from this one.
 pub(super) struct Successors<'a> {
@@ -63,34 +54,22 @@ impl<'a> Successors<'a> {
         }))
     }
 
-    /// Whether the partition has gone on without this log, and its leader has what the log has committed.
+    /// Whether the partition has gone on without this log, and its leader has all of its records.
     pub(super) async fn have(&self, log: &FoundLog, state: &StateNode) -> io::Result<bool> {
-        let Some((last_epoch, high_watermark)) = log.reach else { return Ok(true) };
-        if state.leader_epoch <= last_epoch.max(log.role_epoch.unwrap_or(-1)) {
+        let Some(end) = log.end else { return Ok(true) };
+        if state.leader_epoch <= end.last_epoch.max(log.role_epoch.unwrap_or(-1)) {
             return Ok(false);
         }
         if self.silent.borrow().contains(&state.leader) {
             return Err(io::ErrorKind::TimedOut.into());
         }
-        let partition = OffsetForLeaderPartition::default()
-            .with_partition(log.id.index)
-            .with_current_leader_epoch(state.leader_epoch)
-            .with_leader_epoch(last_epoch);
-        let name = TopicName(StrBytes::from_string(log.name.topic.clone()));
-        let topic = OffsetForLeaderTopic::default().with_topic(name).with_partitions(vec![partition]);
-        let request = OffsetForLeaderEpochRequest::default()
-            .with_replica_id(BrokerId(self.local_id()))
-            .with_topics(vec![topic]);
-        let asked = self.pool.request(self, state.leader, OFFSET_FOR_LEADER_EPOCH, &request);
-        let response: OffsetForLeaderEpochResponse =
-            self.member.io.timeout(BALANCER_CALL_MAX, asked).await.map_err(|_elapsed| {
-                self.silent.borrow_mut().insert(state.leader);
-                io::ErrorKind::TimedOut
-            })??;
-        match response.topics.first().and_then(|topic| topic.partitions.first()) {
-            Some(end) if end.error_code == 0 => Ok(end.end_offset >= high_watermark),
-            _ => Err(io::Error::other("it does not lead the partition")),
-        }
+        let request = end.request(self.local_id().into(), &log.name, state.leader_epoch);
+        let asked = self.pool.request(self, state.leader, HistoryEnd::API, &request);
+        let response = self.member.io.timeout(BALANCER_CALL_MAX, asked).await.map_err(|_elapsed| {
+            self.silent.borrow_mut().insert(state.leader);
+            io::ErrorKind::TimedOut
+        })??;
+        end.is_in(&response).map_err(io::Error::other)
     }
 }
 

@@ -86,7 +86,7 @@ mod tests {
     /// Broker 1's log of `t-0`.
     fn log(topic: Uuid, role_epoch: Option<i32>) -> FoundLog {
         let name = TopicPartition { topic: "t".to_owned(), partition: 0 };
-        FoundLog { id: PartitionId { topic, index: 0 }, name, role_epoch, reach: None }
+        FoundLog { id: PartitionId { topic, index: 0 }, name, role_epoch, end: None }
     }
 
     fn topic(replicas: &[i32]) -> Stored<TopicNode> {
