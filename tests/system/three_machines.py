@@ -81,7 +81,9 @@ def check_access(recipe: Recipe) -> None:
 
 def check_records(recipe: Recipe) -> None:
     """With a certificate that is issued later, after the servers' has been renewed."""
-    recipe.run("scripts/issue-certificate server host1 host2 host3 && scripts/issue-certificate client app")
+    recipe.run("scripts/issue-certificate renew host3 ::1 && scripts/issue-certificate renew && scripts/issue-certificate client app")
+    names = recipe.run("openssl x509 -in certificates/server/identity.pem -noout -ext subjectAltName")
+    expect("a renewal keeps the names", "DNS:host1, DNS:host2, DNS:host3, IP Address:0:0:0:0:0:0:0:1\n" in names, names)
     topic, settings = "--bootstrap-server host2:9092 --topic events", "certificates/clients/app/client.properties"
     describe = f"kafka-topics.sh {topic} --command-config {settings} --describe"
     eventually("three replicas are in sync", lambda: len(re.findall(r"Isr: \d,\d,\d", recipe.run(describe))) == 3)
@@ -93,6 +95,7 @@ def check_records(recipe: Recipe) -> None:
 def check_mistakes(recipe: Recipe) -> None:
     for command, words in (("scripts/issue-certificate server host1:9092", "without a port"),
                            ("scripts/issue-certificate client ../server", "only letters"),
+                           ("mkdir far && cd far && ../scripts/issue-certificate renew", "where you have run"),
                            ("mkdir new && cd new && ../scripts/issue-certificate client app", "where you have run")):
         said = recipe.run(command, 1)
         expect(f"`{command}` says {words}", words in said, said)

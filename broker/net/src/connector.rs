@@ -15,7 +15,9 @@ use thalweg_engine_core::reactor::Socket;
 use thalweg_security::client::{AuthenticationFailure, Cause, Credentials, Login, TlsOptions, TokenSource};
 
 use crate::token::LoginToken;
-use crate::transport::{Reloadable, TlsError, Transport, client_config, client_options, connect_tls};
+use crate::transport::{
+    Reloadable, Requirements, TlsError, Transport, client_config, client_options, connect_tls,
+};
 
 /// Why the inter-broker security settings cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -70,10 +72,9 @@ impl Connector {
     pub fn new(config: &BrokerConfig, previous: Option<&Connector>) -> Result<Connector, ConnectorError> {
         let listener = &config.listeners[config.inter_broker_listener];
         let what = "connections to other brokers".to_owned();
-        let tls = listener
-            .tls
-            .as_ref()
-            .map(|settings| Reloadable::new(what, client_options(settings), client_config));
+        let tls = listener.tls.as_ref().map(|settings| {
+            Reloadable::new(what, client_options(settings), Requirements::BROKERS, client_config)
+        });
         let tls = tls.transpose()?;
         let previous = previous.and_then(|connector| connector.security.load_full());
         let sasl = match broker_credentials(config)? {
@@ -99,7 +100,9 @@ impl Connector {
     pub fn to_controllers(listener: ControllerListener) -> Result<Connector, ConnectorError> {
         let ControllerListener { name, tls, credentials, token_renewal } = listener;
         let what = "connections to controllers".to_owned();
-        let tls = tls.map(|options| Reloadable::new(what, options, client_config)).transpose()?;
+        let tls = tls
+            .map(|options| Reloadable::new(what, options, Requirements::default(), client_config))
+            .transpose()?;
         let sasl = match (credentials, token_renewal) {
             (Some(Credentials { tokens: Some(source), .. }), Some(renewal)) => {
                 let token = LoginToken::open(&name, source.clone(), renewal)?;

@@ -75,7 +75,7 @@ impl Setup {
             connects_to_brokers.then(|| Connector::new(config, previous_connector)).transpose()?;
         let inter_broker = config.inter_broker_listener;
         let trial_client = config.listeners[inter_broker].tls.as_ref().and_then(TrialClient::new);
-        let acceptors = Acceptor::all(config)?;
+        let acceptors = Acceptor::all(config, connects_to_brokers)?;
         let mut listeners = Vec::new();
         for (settings, tls) in config.listeners.iter().cloned().zip(acceptors) {
             let token_keys = match previous.and_then(|setup| setup.listener(&settings.name)) {

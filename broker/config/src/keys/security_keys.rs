@@ -62,7 +62,7 @@ static LATER_KEYS: &[Key] = &[
     Key::new("sasl.oauthbearer.scope", Kind::String, None, "The scope that this broker requests for its tokens, in place of the login module's scope."),
     Key::new("sasl.server.max.receive.size", Kind::Int, Some("524288"), "The maximum size of a request from a client that has not authenticated. With -1, socket.request.max.bytes applies.").check(Check::MinusOneOrMin(1)),
     Key::new("ssl.allow.dn.changes", Kind::Boolean, Some("false"), "Whether a dynamic update may install a certificate with a different subject."),
-    Key::new("ssl.allow.san.changes", Kind::Boolean, Some("false"), "Whether a dynamic update may install a certificate that lacks some of the subject alternative names."),
+    Key::new("ssl.allow.san.changes", Kind::Boolean, Some("false"), "Whether a dynamic update may install a certificate that lacks some of the subject alternative names, and a changed file one that lacks the advertised host."),
 ];
 
 pub(crate) fn all() -> impl Iterator<Item = &'static Key> {

@@ -11,6 +11,7 @@ use thalweg_runtime::BlockingWorker;
 use thalweg_security::keystore::{Keys, StoreError};
 use thalweg_security::trust::TrustStore;
 
+use super::fitness::Requirements;
 use super::handshake::{self, HandshakeError};
 use super::renewal::Reloadable;
 use super::{Transport, subject};
@@ -37,7 +38,7 @@ impl Acceptor {
     ///
     /// # Errors
     /// The error of the first listener whose settings cannot be used, with its name.
-    pub fn all(config: &BrokerConfig) -> Result<Vec<Option<Acceptor>>, TlsError> {
+    pub fn all(config: &BrokerConfig, is_in_cluster: bool) -> Result<Vec<Option<Acceptor>>, TlsError> {
         let is_used = config.kernel_tls && config.listeners.iter().any(|listener| listener.tls.is_some());
         let kernel = Arc::new(if is_used { KernelTls::probe() } else { KernelTls::default() });
         if is_used && kernel.is_absent() {
@@ -49,7 +50,14 @@ impl Acceptor {
         let one = |listener: &Listener| -> Result<Option<Acceptor>, TlsError> {
             let Some(settings) = listener.tls.clone() else { return Ok(None) };
             let what = format!("listener {}", listener.name);
-            let config = Reloadable::new(what, settings, server_config)?;
+            let host = listener
+                .advertised
+                .clone()
+                .and_then(|(host, _)| host)
+                .filter(|_| !settings.allows_alternative_name_change);
+            let shares_trust =
+                is_in_cluster && listener.name == config.listeners[config.inter_broker_listener].name;
+            let config = Reloadable::new(what, settings, Requirements { host, shares_trust }, server_config)?;
             Ok(Some(Acceptor { config, kernel: Arc::clone(&kernel), has_sasl: listener.sasl.is_some() }))
         };
         config.listeners.iter().map(one).collect()
@@ -66,7 +74,7 @@ impl Acceptor {
     }
 
     /// The certificate that is presented to clients, in DER.
-    pub fn certificate(&self) -> Arc<Vec<u8>> {
+    pub fn certificate(&self) -> Vec<u8> {
         self.config.certificate()
     }
 
@@ -140,3 +148,88 @@ fn principal(session: &Connection, settings: &TlsSettings) -> Result<Option<Stri
 
 /// The first byte that a TLS client sends: the content type of a handshake record.
 const HANDSHAKE: u8 = 22;
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+    use std::process::Command;
+    use std::time::{Duration, SystemTime};
+
+    use rustls::pki_types::UnixTime;
+
+    use super::super::fitness::Fitness;
+    use super::super::renewal::Stores;
+    use super::*;
+
+    /// Writes a key with its certificate to `NAME.pem`.
+    fn issue(dir: &Path, name: &str, options: &str) {
+        let words = format!(
+            "req -x509 -config /dev/null -newkey ed25519 -noenc -keyout {name}.pem -out {name}.pem -subj /CN={name} {options}"
+        );
+        let done = Command::new("openssl").args(words.split_whitespace()).current_dir(dir).output().unwrap();
+        assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
+        // The file system's clock is too coarse to tell two of these apart.
+        std::fs::File::open(dir.join(format!("{name}.pem")))
+            .unwrap()
+            .set_modified(SystemTime::now())
+            .unwrap();
+    }
+
+    fn renew(dir: &Path, authority: &str, host: &str) {
+        issue(dir, "broker", &format!("-days 2 -CA {authority}.pem -addext subjectAltName=DNS:{host}"));
+    }
+
+    fn acceptor(dir: &Path, is_in_cluster: bool, allows_names: &str) -> Acceptor {
+        for name in ["trusted", "other"] {
+            issue(dir, name, "-addext basicConstraints=critical,CA:TRUE");
+        }
+        renew(dir, "trusted", "one.example");
+        let [keys, trusted] = ["broker.pem", "trusted.pem"].map(|name| dir.join(name).display().to_string());
+        let file = [
+            ("listeners", "SSL://127.0.0.1:1"),
+            ("advertised.listeners", "SSL://one.example:1"),
+            ("security.inter.broker.protocol", "SSL"),
+            ("ssl.keystore.type", "PEM"),
+            ("ssl.keystore.location", &keys),
+            ("ssl.truststore.type", "PEM"),
+            ("ssl.truststore.location", &trusted),
+            ("ssl.allow.san.changes", allows_names),
+        ];
+        let config = thalweg_config::resolve(file.into_iter().collect(), 1).unwrap().0;
+        Acceptor::all(&config, is_in_cluster).unwrap().remove(0).unwrap()
+    }
+
+    #[test]
+    fn a_renewal_that_would_lock_out_clients_or_brokers_is_not_loaded() {
+        for (is_in_cluster, allows_names, authority, host, is_loaded) in [
+            (true, "false", "trusted", "*.example", true),
+            (true, "false", "trusted", "two.example", false),
+            (true, "true", "trusted", "two.example", true),
+            (true, "false", "other", "one.example", false),
+            (false, "false", "other", "one.example", true),
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            let acceptor = acceptor(dir.path(), is_in_cluster, allows_names);
+            let before = acceptor.certificate();
+            renew(dir.path(), authority, host);
+            acceptor.refresh();
+            assert_eq!(acceptor.certificate() != before, is_loaded, "{authority}, {host}");
+        }
+    }
+
+    #[test]
+    fn an_expired_renewal_is_refused_and_a_new_trust_store_alone_is_not() {
+        let dir = tempfile::tempdir().unwrap();
+        let settings = acceptor(dir.path(), true, "false").config.settings;
+        let in_days = |days: u64| {
+            let now =
+                UnixTime::since_unix_epoch(Duration::from_secs(UnixTime::now().as_secs() + days * 86_400));
+            Fitness::of(settings.stores(), &Requirements { host: None, shares_trust: true }, now)
+        };
+        let current = in_days(0);
+        std::fs::copy(dir.path().join("other.pem"), dir.path().join("trusted.pem")).unwrap();
+        assert_eq!(current.check_successor(&in_days(0)), Ok(()));
+        renew(dir.path(), "trusted", "one.example");
+        assert!(current.check_successor(&in_days(3)).unwrap_err().contains("expired on"));
+    }
+}

@@ -2,6 +2,7 @@
 
 mod acceptor;
 mod client;
+mod fitness;
 mod handshake;
 mod kernel;
 mod renewal;
@@ -21,6 +22,7 @@ use thalweg_engine_core::reactor::Socket;
 pub use acceptor::{Acceptor, TlsError};
 pub use client::connect_tls;
 pub(crate) use client::{client_config, client_options};
+pub(crate) use fitness::Requirements;
 use handshake::Established;
 use kernel::KernelStream;
 pub(crate) use renewal::Reloadable;

@@ -5,11 +5,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
 
 use arc_swap::ArcSwap;
+use rustls::pki_types::UnixTime;
 use thalweg_config::{Store, TlsSettings};
 use thalweg_security::client::TlsOptions;
-use thalweg_security::keystore;
 
 use super::TlsError;
+use super::fitness::{Fitness, Requirements};
 
 /// The TLS settings of either side of a connection.
 pub(crate) trait Stores {
@@ -37,7 +38,8 @@ pub(crate) struct Reloadable<T, S = TlsSettings> {
     make: fn(&S) -> Result<T, TlsError>,
     current: ArcSwap<T>,
     /// The keystore's certificate at load time. The file may have been overwritten since.
-    certificate: ArcSwap<Vec<u8>>,
+    fitness: ArcSwap<Fitness>,
+    required: Requirements,
     /// The modification times of the files that the current value was built from.
     written: Mutex<Vec<Option<SystemTime>>>,
     /// The files and the error of the last reload that has failed, which is logged only once.
@@ -52,17 +54,18 @@ impl<T, S: Stores> Reloadable<T, S> {
     pub(crate) fn new(
         what: String,
         settings: S,
+        required: Requirements,
         make: fn(&S) -> Result<T, TlsError>,
     ) -> Result<Reloadable<T, S>, TlsError> {
         let written = Mutex::new(written(&settings));
         let made = make(&settings).map_err(|error| TlsError::Config(format!("{what}: {error}")))?;
-        let certificate = ArcSwap::new(certificate(&settings));
+        let fitness = ArcSwap::from_pointee(Fitness::of(settings.stores(), &required, UnixTime::now()));
         let (current, failed) = (ArcSwap::from_pointee(made), Mutex::default());
-        Ok(Reloadable { what, settings, make, current, certificate, written, failed })
+        Ok(Reloadable { what, settings, make, current, fitness, required, written, failed })
     }
 
-    pub(crate) fn certificate(&self) -> Arc<Vec<u8>> {
-        self.certificate.load_full()
+    pub(crate) fn certificate(&self) -> Vec<u8> {
+        self.fitness.load().certificate.clone()
     }
 
     pub(crate) fn current(&self) -> Arc<T> {
@@ -77,11 +80,11 @@ impl<T, S: Stores> Reloadable<T, S> {
         if *known == now {
             return;
         }
-        match (self.make)(&self.settings) {
-            Ok(made) => {
+        match self.reload() {
+            Ok((made, fitness)) => {
                 *known = now;
                 self.current.store(Arc::new(made));
-                self.certificate.store(certificate(&self.settings));
+                self.fitness.store(Arc::new(fitness));
                 let files = Vec::from_iter(files(&self.settings).map(|path| path.display().to_string()));
                 tracing::info!("{}: reloaded the TLS certificates in {}", self.what, files.join(", "));
             }
@@ -99,13 +102,13 @@ impl<T, S: Stores> Reloadable<T, S> {
             }
         }
     }
-}
 
-/// The keystore's leaf certificate in DER. Empty if it cannot be read.
-fn certificate(settings: &impl Stores) -> Arc<Vec<u8>> {
-    let [keystore, _] = settings.stores();
-    let identity = keystore.and_then(|store| keystore::identity(store).ok());
-    Arc::new(identity.and_then(|identity| Some(identity.chain.first()?.to_vec())).unwrap_or_default())
+    fn reload(&self) -> Result<(T, Fitness), TlsError> {
+        let made = (self.make)(&self.settings)?;
+        let fitness = Fitness::of(self.settings.stores(), &self.required, UnixTime::now());
+        self.fitness.load().check_successor(&fitness).map_err(TlsError::Config)?;
+        Ok((made, fitness))
+    }
 }
 
 fn files(settings: &impl Stores) -> impl Iterator<Item = &PathBuf> {
@@ -141,7 +144,7 @@ mod tests {
             false => Ok(it.version.get()),
         };
         let settings = Flaky { is_unreadable: Cell::new(false), version: Cell::new(1) };
-        let value = Reloadable::new("test".to_owned(), settings, make).unwrap();
+        let value = Reloadable::new("test".to_owned(), settings, Requirements::default(), make).unwrap();
         value.written.lock().unwrap().push(Some(SystemTime::UNIX_EPOCH));
         value.settings.version.set(2);
         for (is_unreadable, version) in [(true, 1), (false, 2)] {

@@ -7,6 +7,7 @@ use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerCon
 use thalweg_config::TlsSettings;
 
 use super::client::{client_config, client_options};
+use super::fitness::Requirements;
 use super::renewal::Reloadable;
 
 /// The number of flights per side after which a handshake has either succeeded or failed.
@@ -19,9 +20,12 @@ impl TrialClient {
     /// Returns None if the settings cannot be used for a client.
     pub fn new(settings: &TlsSettings) -> Option<TrialClient> {
         let settings = TlsSettings { checks_names: false, ..settings.clone() };
-        Reloadable::new("validation of inter-broker stores".to_owned(), settings, |settings| {
-            client_config(&client_options(settings))
-        })
+        Reloadable::new(
+            "validation of inter-broker stores".to_owned(),
+            settings,
+            Requirements::BROKERS,
+            |settings| client_config(&client_options(settings)),
+        )
         .ok()
         .map(TrialClient)
     }

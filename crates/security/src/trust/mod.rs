@@ -129,6 +129,14 @@ impl TrustStore {
     }
 }
 
+/// Checks the dates of a certificate. What cannot be parsed is left to other checks.
+///
+/// # Errors
+/// [`Untrusted::Invalid`].
+pub fn check_validity(der: &[u8], now: UnixTime) -> Result<(), Untrusted> {
+    Certificate::parse(der).map_or(Ok(()), |certificate| certificate.check_validity(now))
+}
+
 /// Fuzzing entry point: runs every check on `bytes` as a certificate, including those that normally need a
 /// valid signature first.
 pub(crate) fn parse(bytes: &[u8]) {
