@@ -46,12 +46,33 @@ replace() { # POD REASON
   kube delete pod "$1" --wait=false >/dev/null
 }
 
+# The scheduler keeps the zones even, also against a pod that can only return to its volume. That pod would stay Pending once the zones are
+# uneven, as when nodes are added in a new one. So the other pods are not counted for a moment, unless a pod has yet to choose its zone.
+unstrand() { # SET
+  local pod selector="app.kubernetes.io/name=$1" is_stranded=''
+  for pod in $(named '.* unscheduled'); do
+    [ "$(kube get persistentvolumeclaim "data-$pod" -o 'jsonpath={.status.phase}')" = Bound ] || { is_stranded=''; break; }
+    case $(kube get pod "$pod" -o 'jsonpath={.status.conditions[?(@.type=="PodScheduled")].message}') in
+      *'topology spread constraints'*) is_stranded=yes ;;
+    esac
+  done
+  if [ -n "$is_stranded" ]; then
+    # shellcheck disable=SC2046
+    kube label pods $(named '.* (terminating|down|starting|unready|ready)') --overwrite thalweg-uncounted=true >/dev/null || true
+    sleep 5
+  fi
+  kube label pods -l "$selector,thalweg-uncounted" thalweg-uncounted- >/dev/null 2>&1
+}
+
+# As `look`, and lets the pods be scheduled.
+tend() { look "$@" && unstrand "$1"; } # SET CONTAINER
+
 etcd_serves() { timeout 5 wget -qO /dev/null "http://$(host_of "$1"):2381/readyz" 2>/dev/null; }
 
 # Succeeds when nothing is left to do.
 etcd_step() {
   local pod
-  look "$NAME-etcd" etcd || return 1
+  tend "$NAME-etcd" etcd || return 1
   [ -n "$(named 'outdated .*')$is_rolling" ] || return 0
   is_rolling=yes
   for pod in $(repairable 'unscheduled|down|starting|unready'); do
@@ -114,7 +135,7 @@ brokers_are_back() {
 
 broker_step() {
   local pod next=''
-  look "$NAME" broker || return 1
+  tend "$NAME" broker || return 1
   # The update may be what these need.
   for pod in $(repairable 'unscheduled|down'); do replace "$pod" "it does not run"; return 1; done
   # shellcheck disable=SC2046
@@ -143,7 +164,7 @@ roll_brokers() {
 
 await_pods() {
   until look "$NAME-etcd" etcd && [ -z "$(named '.* (down|starting|unready)')" ]; do say "Waiting for etcd's members."; sleep 2; done
-  until look "$NAME" broker && brokers_are_back; do sleep 2; done
+  until tend "$NAME" broker && brokers_are_back; do sleep 2; done
   for pod in $(not_ready); do say "The update has not waited for $(describe "$pod"). It will start with the new template."; done
   say "All running pods have the current template."
 }

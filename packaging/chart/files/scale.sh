@@ -12,8 +12,9 @@ decommission() { # ID...
 
 # Ordinals say nothing about zones. With uneven zones, partitions span fewer of them, and a pod of the fullest cannot be scheduled again.
 check_zones() { # RUNNING
-  local uneven
-  uneven=$(broker_rows | awk -v replicas="$REPLICAS" '
+  local rows uneven
+  until rows=$(broker_rows) && [ -n "$rows" ]; do say "Waiting for the controller, which knows the brokers' zones."; sleep 2; done
+  uneven=$(echo "$rows" | awk -v replicas="$REPLICAS" '
     $2 != "-" { count[$2] += ($1 < replicas) }
     END { least = replicas
           for (zone in count) { text = text " " zone "=" count[zone]; if (count[zone] < least) least = count[zone]; if (count[zone] > most) most = count[zone] }
@@ -31,21 +32,23 @@ empty_leaving_brokers() {
   say "Moving all replicas off the brokers from $REPLICAS on."
   # shellcheck disable=SC2046
   decommission $(seq "$REPLICAS" $((running - 1))) ||
-    die "The brokers could not be emptied, so their pods stay. Remove the cause above, such as a topic with more than $REPLICAS \
-replicas, and repeat the upgrade, or keep replicas=$running. After a refused rollback, first run: helm rollback $NAME REVISION, \
+    die "The brokers could not be emptied, so their pods stay. Remove the cause above, and repeat the upgrade, or keep replicas=$running. \
+For an option such as --shrink, first run thalweg decommission yourself. After a refused rollback, first run: helm rollback $NAME REVISION, \
 with the revision that helm history lists as deployed."
 }
 
-# Undoes a scale-down that was given up. An unregistered broker is a member again after a restart.
+# Undoes a scale-down that was given up, which takes the highest ordinals. Any other decommission is the operator's.
+# An unregistered broker is a member again after a restart.
 keep_remaining_brokers() {
-  local id
-  for id in $(brokers_in 'leaving .*'); do
-    [ "$id" -lt "$REPLICAS" ] || continue
-    say "Broker $id stays, so its decommission is cancelled."
-    admin decommission "$id" --cancel || true
-  done
-  for id in $(brokers_in 'unregistered .*'); do
-    [ "$id" -ge "$REPLICAS" ] || replace "$NAME-$id" "it stays, and has to be a member again"
+  local id=$((REPLICAS - 1))
+  while brokers_in '(leaving|unregistered) .*' | grep -x $id >/dev/null; do
+    if brokers_in 'leaving .*' | grep -x $id >/dev/null; then
+      say "Broker $id stays, so its decommission is cancelled."
+      admin decommission $id --cancel || true
+    else
+      replace "$NAME-$id" "it stays, and has to be a member again"
+    fi
+    id=$((id - 1))
   done
 }
 

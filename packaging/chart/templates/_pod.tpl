@@ -50,7 +50,10 @@ topologySpreadConstraints:
     whenUnsatisfiable: DoNotSchedule
     # Otherwise a zone whose nodes are lost would keep a pod that restarts in another zone from being scheduled.
     nodeTaintsPolicy: Honor
-    labelSelector: {matchLabels: {app.kubernetes.io/name: {{ .name }}}}
+    labelSelector:
+      matchLabels: {app.kubernetes.io/name: {{ .name }}}
+      # An update sets this label for a moment, if a pod's volume is in a zone that has too many.
+      matchExpressions: [{key: thalweg-uncounted, operator: DoesNotExist}]
 {{- end }}
 {{- end }}
 

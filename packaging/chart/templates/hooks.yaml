@@ -13,7 +13,7 @@ metadata:
   name: {{ $name }}-hook
 rules:
   - {apiGroups: [""], resources: [pods, persistentvolumeclaims], verbs: [get, list]}
-  - {apiGroups: [""], resources: [pods], verbs: [delete], resourceNames: {{ toJson $pods }}}
+  - {apiGroups: [""], resources: [pods], verbs: [delete, patch], resourceNames: {{ toJson $pods }}}
   - {apiGroups: [""], resources: [pods/eviction], verbs: [create], resourceNames: {{ toJson $pods }}}
   - {apiGroups: [apps], resources: [statefulsets], verbs: [get], resourceNames: [{{ $name }}, {{ $name }}-etcd]}
   - {apiGroups: [apps], resources: [statefulsets], verbs: [delete], resourceNames: [{{ $name }}]}

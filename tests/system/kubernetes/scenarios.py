@@ -172,6 +172,20 @@ def a_new_broker_is_filled_and_restarts_no_other(release: Release) -> None:
     expect("no pod restarts", not release.deleted_since(before), release.deleted_since(before))
 
 
+def a_pod_returns_to_a_zone_that_has_become_crowded(release: Release) -> None:
+    """The east has two brokers, and the new zone none."""
+    release.cluster.api.add_node("south-brokers", "south", "brokers")
+    pod = release.pods()["thalweg-3"]
+    release.evict(pod.name)
+    events = ("get", "pod", pod.name, "--ignore-not-found", "-o", "jsonpath={.status.conditions[*].message}")
+    release.await_true("the scheduler refuses it", lambda: "topology spread" in release.kubectl(*events))
+    release.upgrade()
+    release.await_ready(brokers=4)
+    labelled = release.kubectl("get", "pods", "-l", "thalweg-uncounted", "-o", "name")
+    expect("all pods count again", not labelled.strip(), labelled)
+    release.kubectl("delete", "node", "south-brokers")
+
+
 def a_scale_down_empties_the_broker_first_or_is_refused(release: Release) -> None:
     before = release.pods()
     release.tool("topics --create --topic wide --replication-factor 4")
@@ -298,6 +312,7 @@ UNDER_LOAD = (
     a_broken_update_spares_a_starting_broker_then_stops_one_and_is_rolled_back,
     a_new_broker_is_filled_and_restarts_no_other,
     an_update_goes_on_without_a_broker_whose_replicas_are_restored,
+    a_pod_returns_to_a_zone_that_has_become_crowded,
     a_scale_down_that_is_given_up_leaves_all_brokers_members,
     a_scale_down_empties_the_broker_first_or_is_refused,
 )
