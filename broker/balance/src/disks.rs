@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::planner::Room;
 
-/// Directories of equal size whose free bytes differ by less are taken for one file system.
+/// If a broker does not name its file systems, directories of equal size whose free bytes differ by less are taken for one file system.
 const SAME_FILE_SYSTEM_BYTES: u64 = 16 << 20;
 
 /// A log directory.
@@ -13,6 +13,8 @@ pub struct Disk {
     pub path: String,
     /// The free and the total bytes of its file system, if the broker reports them.
     pub space: Option<(u64, u64)>,
+    /// The device number of its file system. DescribeLogDirs does not have it.
+    pub device: Option<u64>,
     pub is_offline: bool,
     pub is_cordoned: bool,
     /// It refuses records for lack of space.
@@ -88,10 +90,13 @@ impl Disks {
 }
 
 fn file_systems<'a>(disks: impl Iterator<Item = &'a Disk>) -> Vec<(u64, u64)> {
-    let mut spaces: Vec<(u64, u64)> = disks.filter_map(|disk| disk.space).collect();
-    spaces.sort_unstable_by_key(|(free, total)| (*total, *free));
-    spaces.dedup_by(|next, kept| next.1 == kept.1 && next.0 - kept.0 < SAME_FILE_SYSTEM_BYTES);
-    spaces
+    let mut spaces = Vec::from_iter(disks.filter_map(|disk| Some((disk.device, disk.space?))));
+    spaces.sort_unstable_by_key(|(device, (free, total))| (*device, *total, *free));
+    spaces.dedup_by(|(device, next), (kept_device, kept)| {
+        device == kept_device
+            && (device.is_some() || next.1 == kept.1 && next.0 - kept.0 < SAME_FILE_SYSTEM_BYTES)
+    });
+    spaces.into_iter().map(|(_, space)| space).collect()
 }
 
 #[cfg(test)]
@@ -115,6 +120,14 @@ mod tests {
         assert_eq!(Disks(vec![dir(9)]).room(95), Room::Bytes(4 * GB));
         assert_eq!(room(&[Disk::default()]), Room::UNLIMITED);
         assert_eq!(Disks(vec![dir(10), dir(10), dir(20), dir(80)]).excess_bytes(75), 20 * GB);
+    }
+
+    #[test]
+    fn two_devices_count_twice_although_they_are_equally_full() {
+        let free = |devices: [u64; 2]| {
+            Disks(devices.map(|device| Disk { device: Some(device), ..dir(30) }).into()).free_bytes()
+        };
+        assert_eq!([free([1, 2]), free([1, 1])], [60 * GB, 30 * GB]);
     }
 
     #[test]

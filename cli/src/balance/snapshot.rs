@@ -49,7 +49,7 @@ impl Snapshot {
 
     /// The plan takes the disks as the controller measures them, so that both agree.
     fn add_balancer(&mut self, client: &mut Client) -> Result<(), ClientError> {
-        let Some(status) =
+        let Some(mut status) =
             inquiry::command::<Status>(client, Command::Status)?.filter(|status| status.takes_orders)
         else {
             return Ok(());
@@ -58,10 +58,32 @@ impl Snapshot {
             let known = self.disks.get_mut(&broker.id).into_iter().flat_map(|disks| &mut disks.0);
             for (known, measured) in known.zip(broker.disks.iter().flat_map(|disks| &disks.0)) {
                 known.space = known.space.zip(measured.space).map(|((free, _), (_, total))| (free, total));
+                known.device = measured.device;
             }
         }
+        self.confirm_foreign_moves(client, &mut status)?;
         self.traffic = inquiry::command::<Vec<_>>(client, Command::Traffic)?.into_iter().flatten().collect();
         self.balancer = Some(status);
+        Ok(())
+    }
+
+    /// The status may lack a move of the balancer that has just begun or ended, which would then pass for another tool's.
+    fn confirm_foreign_moves(&mut self, client: &mut Client, status: &mut Status) -> Result<(), ClientError> {
+        let is_foreign =
+            |status: &Status, name: &TopicPartition| status.moves.iter().all(|one| one.name != *name);
+        if !self.view.reassignments.keys().any(|name| is_foreign(status, name)) {
+            return Ok(());
+        }
+        std::thread::sleep(view::POLL_INTERVAL);
+        let later =
+            inquiry::command::<Status>(client, Command::Status)?.into_iter().flat_map(|later| later.moves);
+        status.moves.extend(Vec::from_iter(later.filter(|one| is_foreign(status, &one.name))));
+        let running = view::list_reassignments(client)?;
+        let has_ended =
+            |name: &TopicPartition, _: &mut _| is_foreign(status, name) && !running.contains_key(name);
+        for (name, ended) in self.view.reassignments.extract_if(.., has_ended) {
+            self.view.partitions.entry(name).and_modify(|partition| partition.replicas = ended.target());
+        }
         Ok(())
     }
 
@@ -118,6 +140,7 @@ pub fn disks_of(dirs: &[LogDir]) -> Disks {
     let disk = |dir: &LogDir| Disk {
         path: dir.path.clone(),
         space: dir.space,
+        device: None,
         is_offline: dir.error.is_some(),
         is_cordoned: dir.is_cordoned,
         is_full: false,

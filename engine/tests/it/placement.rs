@@ -18,9 +18,13 @@ fn spread(shards: u16, dirs: usize, partitions: i32) -> Vec<usize> {
 
 /// Like `spread`, but the first `cordoned` directories are cordoned.
 fn spread_with_cordons(shards: u16, dirs: usize, partitions: i32, cordoned: usize) -> Vec<usize> {
+    spread_in(&SimWorld::new(SimOptions::new(1)), shards, dirs, partitions, cordoned)
+}
+
+fn spread_in(world: &SimWorld, shards: u16, dirs: usize, partitions: i32, cordoned: usize) -> Vec<usize> {
     let dirs: Vec<PathBuf> = (0..dirs).map(|number| format!("/disk{number}").into()).collect();
     let options = EngineOptions { dirs: dirs.clone(), journal_bytes_max: 1 << 20, ..engine_options(shards) };
-    let server = Server::start(&SimWorld::new(SimOptions::new(1)), &options);
+    let server = Server::start(world, &options);
     let ids: Vec<_> = (0..partitions).map(|index| PartitionId { index, ..partition(1) }).collect();
     for id in ids.iter().copied() {
         let storage = Rc::clone(server.storage_of(id));
@@ -51,4 +55,17 @@ fn shards_do_not_all_begin_with_the_same_directory() {
 fn a_cordoned_directory_gets_a_partition_only_if_there_is_no_other() {
     assert_eq!(spread_with_cordons(1, 3, 4, 1), [0, 2, 2]);
     assert_eq!(spread_with_cordons(1, 2, 4, 2), [2, 2]);
+}
+
+#[test]
+fn a_disk_that_is_three_quarters_full_gets_no_partition_while_another_has_more_room() {
+    for (used_mib, counts) in [(10, [2, 2]), (80, [0, 4])] {
+        let world = SimWorld::new(SimOptions::new(1));
+        for dir in ["/disk0", "/disk1"] {
+            world.make_dirs(dir).unwrap();
+            world.mount(dir, 100 << 20).unwrap();
+        }
+        world.put_file("/disk0/other", &vec![1; used_mib << 20]).unwrap();
+        assert_eq!(spread_in(&world, 1, 2, 4, 0), counts);
+    }
 }

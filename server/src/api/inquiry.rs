@@ -50,9 +50,10 @@ pub(super) async fn respond(
 /// Describe on the cluster shows the names of partitions in Kafka too, with DescribeLogDirs and ListPartitionReassignments.
 fn needed(request: &Request) -> Operation {
     match request {
-        Request::Ping | Request::Top | Request::Controller(Command::Status | Command::Traffic) => {
-            Operation::Describe
-        }
+        Request::Ping
+        | Request::Top
+        | Request::Usage
+        | Request::Controller(Command::Status | Command::Traffic) => Operation::Describe,
         Request::Controller(_) => Operation::Alter,
         Request::Load | Request::Pace(_) | Request::Activity | Request::Lags(_) => Operation::ClusterAction,
     }

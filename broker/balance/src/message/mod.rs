@@ -1,4 +1,4 @@
-//! Thalweg's own requests, for balancing and for `thalweg top`.
+//! Thalweg's own requests, for balancing, `thalweg top` and the load generator.
 //!
 //! One travels as JSON in a tagged field of DescribeCluster, and so does its response. Kafka and earlier versions ignore the field, so a
 //! response without it means that the broker does not know the request. A refusal is the error of DescribeCluster.
@@ -6,6 +6,7 @@
 mod load;
 mod status;
 mod top;
+mod usage;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -13,6 +14,7 @@ use serde::{Deserialize, Serialize};
 pub use load::{Load, LogLoad, Pace};
 pub use status::{BrokerStatus, MoveStatus, Pending, Phase, Status};
 pub use top::{BrokerRow, ClientRow, GroupRow, Lag, PartitionRow, Top};
+pub use usage::{DeviceUsage, DiskUsage, ShardUsage, Usage};
 
 pub use crate::note::Note;
 use crate::stop::StopRequest;
@@ -37,6 +39,8 @@ pub enum Request {
     Lags(Vec<(TopicPartition, i64)>),
     /// The [`Top`] of the cluster.
     Top,
+    /// [`Usage`].
+    Usage,
     Controller(Command),
 }
 

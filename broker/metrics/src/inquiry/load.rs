@@ -55,6 +55,7 @@ async fn of_shard(there: Rc<Inquiries>) -> Part {
         Disk {
             path: dir.display().to_string(),
             space: volume.and_then(|volume| there.broker.metrics.space_of(volume)),
+            device: volume.map(|volume| volume.device),
             is_offline: volume.is_none(),
             is_cordoned: image.config.is_cordoned(dir),
             is_full: volume.is_some_and(|volume| volume.disk_space.check().is_err()),

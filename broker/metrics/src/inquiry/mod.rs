@@ -3,6 +3,7 @@
 mod activity;
 mod lag;
 mod load;
+mod usage;
 
 use std::cell::RefCell;
 use std::io;
@@ -103,6 +104,7 @@ impl Inquiries {
                 let load = load::report(self).await;
                 encode(load.logs.values().map(Vec::len).sum(), load).await?
             }
+            Request::Usage => message::encode(&usage::report(self).await.map_err(unavailable)?),
             Request::Pace(pace) => {
                 self.set_pace(pace);
                 message::encode(&())

@@ -139,7 +139,7 @@ pub struct Volume {
     pub(crate) shared_sync: SharedSync,
     pub disk_space: Rc<DiskSpace>,
     /// The device number of the directory's file system.
-    device: u64,
+    pub device: u64,
     other_disks: OtherDisks,
     pub discarder: Discarder,
     /// Tombstones of removed or moved logs that still have commits in the needed part of a journal.

@@ -125,8 +125,8 @@ impl Storage {
         self.cordoned.replace(dirs.to_vec());
     }
 
-    /// Chooses the online log directory with the fewest partitions of this shard, among those with free
-    /// space. The metadata log always goes to the first. A full disk still has its reserve, for the
+    /// Chooses the online log directory with the fewest partitions of this shard, among those with the lowest
+    /// [`fullness`]. The metadata log always goes to the first. A full disk still has its reserve, for the
     /// partitions that consumers need to drain it.
     fn place(&self, id: PartitionId) -> Result<Rc<Volume>, StorageError> {
         if id.topic == METADATA_TOPIC_ID {
@@ -149,13 +149,15 @@ impl Storage {
             let begun = begun.values().filter(|(of, _)| Rc::ptr_eq(of, volume)).count();
             there + begun + volume.reserved_logs.get()
         };
-        working().filter(has_room).min_by_key(count).cloned().ok_or_else(|| match working().next() {
-            Some(full) => {
-                IoFailure::new("allocate space for a new partition in", full.dir(), Errno::ENOSPC.into())
-                    .into()
-            }
-            None => StorageError::NoDirectory,
-        })
+        working().filter(has_room).min_by_key(|volume| (fullness(volume), count(volume))).cloned().ok_or_else(
+            || match working().next() {
+                Some(full) => {
+                    IoFailure::new("allocate space for a new partition in", full.dir(), Errno::ENOSPC.into())
+                        .into()
+                }
+                None => StorageError::NoDirectory,
+            },
+        )
     }
 
     /// The index of the volume that wins a tie. Shards start at evenly spaced directories, so that their
@@ -217,6 +219,11 @@ fn other_spelling<'e>(entries: &'e [DirEntry], name: &str) -> Option<&'e str> {
     let mut names = entries.iter().map(|entry| entry.name.as_str());
     let is_listed = names.clone().any(|listed| listed == name);
     names.find(|listed| !is_listed && listed.eq_ignore_ascii_case(name))
+}
+
+/// Zero while a quarter of the disk is free. Beyond that, it rises with every 5 %.
+fn fullness(volume: &Volume) -> u64 {
+    volume.disk_space.space().map_or(0, |(free, total)| 5_u64.saturating_sub(free / (total / 20).max(1)))
 }
 
 #[cfg(test)]
