@@ -1,23 +1,28 @@
 //! The command line: options and their units. [`check`] has the rules that span several of them.
 
 mod check;
+mod client_files;
 
 use std::collections::BTreeSet;
+use std::ffi::OsString;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::parser::ValueSource;
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 
 use crate::compare::CompareOptions;
 use crate::compress::Codec;
 use crate::driver::DriverChoice;
+use crate::fit::{self, FitOptions};
 use crate::gate::Limits;
 use crate::merge::MergeOptions;
+use crate::pace::Burst;
 use crate::page::ReportOptions;
 use crate::payload::{Delimiter, PayloadFile, Sizes, Source};
-use crate::plan::{From, Goal, Keyed, Traffic};
+use crate::plan::{From, Goal, HotKeys, Keyed, Traffic};
 use crate::sweep::options::SweepOptions;
 use crate::units::{self, Rate};
 
@@ -28,10 +33,39 @@ pub struct Cli {
     pub command: Command,
 }
 
+impl Cli {
+    /// Parses a command line, with the options that `--producer-config` and `--consumer-config` stand for. Also returns the warnings
+    /// about those files.
+    pub fn read(mut words: Vec<OsString>, version: &'static str) -> Result<(Self, Vec<String>), clap::Error> {
+        let command = Self::command().version(version);
+        let given = command.clone().ignore_errors(true).try_get_matches_from(&words).ok();
+        let refusal = |why: String| clap::Error::raw(clap::error::ErrorKind::InvalidValue, why + "\n");
+        let of_fit = given.as_ref().and_then(|given| given.subcommand_matches("fit"));
+        let is_given =
+            |id: &&str| of_fit.is_some_and(|given| given.value_source(id) == Some(ValueSource::CommandLine));
+        if let Some(id) = fit::REFUSED.into_iter().find(is_given) {
+            return Err(refusal(format!(
+                "fit measures new topics of its own, and does not take --{}; remove it",
+                id.replace('_', "-")
+            )));
+        }
+        let translated = given
+            .as_ref()
+            .and_then(|given| given.subcommand())
+            .map(|(_, given)| client_files::translate(given));
+        let translated = translated.transpose().map_err(refusal)?;
+        let client_files::Translation { words: more, warnings } = translated.unwrap_or_default();
+        words.extend(more.into_iter().map(OsString::from));
+        Ok((Self::from_arg_matches(&command.try_get_matches_from(words)?)?, warnings))
+    }
+}
+
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Produce and consume, and report throughput and latency
     Run(Box<RunOptions>),
+    /// Say whether a rate, a latency limit and a retention fit a cluster, with how much headroom, and what limits it
+    Fit(Box<FitOptions>),
     /// Measure a matrix of options, optionally starting the broker for each point
     Sweep(Box<SweepOptions>),
     /// Compare two stored runs or sweeps, and separate differences from noise
@@ -57,7 +91,7 @@ pub enum Acks {
     All,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub struct RunOptions {
     /// Bootstrap brokers: HOST:PORT[,HOST:PORT...]
     #[arg(long, value_name = "HOST:PORT")]
@@ -65,6 +99,12 @@ pub struct RunOptions {
     /// Kafka client properties file with connection settings: security.protocol, ssl.*, sasl.*
     #[arg(long, value_name = "FILE")]
     pub command_config: Option<PathBuf>,
+    /// An application's producer.properties. Its tuning keys replace the defaults of the options
+    #[arg(long, value_name = "FILE")]
+    pub producer_config: Option<PathBuf>,
+    /// An application's consumer.properties, likewise. Its group is never joined
+    #[arg(long, value_name = "FILE")]
+    pub consumer_config: Option<PathBuf>,
     /// Topic to use; with --topics above 1, the prefix of topic-0, topic-1, ...
     #[arg(long, default_value = "thalweg-loadgen")]
     pub topic: String,
@@ -118,6 +158,10 @@ pub struct RunOptions {
     /// What separates the values in --payload-file; none makes the file one value [default: line ends]
     #[arg(long, value_name = "TEXT|none", requires = "payload_file", allow_hyphen_values = true)]
     pub payload_delimiter: Option<Delimiter>,
+    /// With --keyed: each record of --payload-file begins with its key and this text, such as \t
+    #[arg(long, value_name = "TEXT", requires_all = ["payload_file", "keyed"], conflicts_with_all = ["distinct_keys", "hot_keys"],
+          allow_hyphen_values = true)]
+    pub key_separator: Option<Delimiter>,
     /// Upper bound of an uncompressed batch; a request carries one batch. With --keyed: batch.size
     #[arg(long, default_value = "16KiB", value_parser = units::bytes)]
     pub batch_bytes: u64,
@@ -141,6 +185,9 @@ pub struct RunOptions {
     /// With --keyed: draw the keys from this many [default: a new key for each record]
     #[arg(long, value_name = "N", requires = "keyed", value_parser = clap::value_parser!(u64).range(1..))]
     pub distinct_keys: Option<u64>,
+    /// With --keyed: skew the keys. With 2:30%, two keys get 30 % of the records
+    #[arg(long, value_name = "KEYS:SHARE", requires = "keyed")]
+    pub hot_keys: Option<HotKeys>,
     /// With --keyed: max.request.size of each producer
     #[arg(long, value_name = "SIZE", default_value = "1MiB", requires = "keyed", value_parser = units::bytes)]
     pub max_request_bytes: u64,
@@ -157,6 +204,9 @@ pub struct RunOptions {
     /// Total rate of all producers: max, 100000/s (records) or 50MB/s (bytes of record values)
     #[arg(long, default_value = "max", value_parser = units::rate)]
     pub rate: Rate,
+    /// With 5x:2s/10s, the first 2 s of every 10 s have five times the rate of the rest. --rate is the mean
+    #[arg(long, value_name = "FACTORx:LENGTH/PERIOD")]
+    pub burst: Option<Burst>,
     /// Warm-up time before the measurement
     #[arg(long, default_value = "5s", value_parser = units::duration)]
     pub warmup: Duration,
@@ -188,6 +238,15 @@ pub struct RunOptions {
     /// With --lag: the backlog is read once before the measurement, as by another consumer group
     #[arg(long, requires = "lag")]
     pub reread: bool,
+    /// The time that a consumer takes for each record. End-to-end latency then counts until a record is processed
+    #[arg(long, value_name = "TIME", value_parser = units::duration, conflicts_with_all = ["lag", "replay"])]
+    pub processing_time: Option<Duration>,
+    /// A Fetch waits for this many bytes [default: 1]
+    #[arg(long, value_name = "SIZE", value_parser = units::bytes, conflicts_with = "share_group")]
+    pub fetch_min_bytes: Option<u64>,
+    /// A Fetch waits for at most this long [default: 100ms, or 500ms with --fetch-min-bytes]
+    #[arg(long, value_name = "TIME", value_parser = units::duration, conflicts_with = "share_group")]
+    pub fetch_max_wait: Option<Duration>,
     /// Maximum bytes of one Fetch response
     #[arg(long, default_value = "8MiB", value_parser = units::bytes)]
     pub fetch_max_bytes: u64,
@@ -330,6 +389,18 @@ impl RunOptions {
         }
     }
 
+    /// The files that no result may overwrite.
+    pub fn inputs(&self) -> Vec<&Path> {
+        let all = [
+            &self.ledger,
+            &self.command_config,
+            &self.payload_file,
+            &self.producer_config,
+            &self.consumer_config,
+        ];
+        all.into_iter().flatten().map(PathBuf::as_path).collect()
+    }
+
     /// The processes of `--server-pid`, each once.
     pub fn server_pids(&self) -> Vec<i32> {
         BTreeSet::from_iter(self.server_pid.iter().copied()).into_iter().collect()
@@ -358,6 +429,10 @@ impl RunOptions {
             keyed: self.keyed_settings(),
             compressible_percent: self.compressible,
             rate: self.rate,
+            burst: self.burst,
+            processing_time: self.processing_time.unwrap_or_default(),
+            fetch_min_bytes: self.fetch_min_bytes.unwrap_or(1).min(i32::MAX as u64) as i32,
+            fetch_max_wait_ms: self.effective_fetch_wait().as_millis() as i32,
             warmup: self.warmup,
             duration: self.duration,
             goal: Goal::None,
@@ -379,7 +454,11 @@ impl RunOptions {
 
     fn source(&self) -> Result<Source, String> {
         Ok(match &self.payload_file {
-            Some(path) => Source::File(Arc::new(PayloadFile::read(path, self.payload_delimiter.as_ref())?)),
+            Some(path) => Source::File(Arc::new(PayloadFile::read(
+                path,
+                self.payload_delimiter.as_ref(),
+                self.key_separator.as_ref(),
+            )?)),
             None => {
                 Source::Generated { sizes: self.record_size.clone(), compressible_percent: self.compressible }
             }
@@ -392,6 +471,7 @@ impl RunOptions {
             max_request_bytes: self.max_request_bytes as usize,
             buffer_bytes: self.buffer_bytes as usize,
             buffer_records: self.buffer_records,
+            hot_keys: self.hot_keys,
         })
     }
 
@@ -403,6 +483,12 @@ impl RunOptions {
     /// The interval between a member's commits; `None` if the consumers commit nothing.
     pub fn effective_commit_interval(&self) -> Option<Duration> {
         self.commits().then(|| self.commit_interval.unwrap_or(Duration::from_secs(1)))
+    }
+
+    /// It also bounds how long a consumer takes to notice the end of the run, so it is Java's default only where that matters.
+    fn effective_fetch_wait(&self) -> Duration {
+        let waits_for_bytes = self.fetch_min_bytes.is_some_and(|bytes| bytes > 1);
+        self.fetch_max_wait.unwrap_or(Duration::from_millis(if waits_for_bytes { 500 } else { 100 }))
     }
 
     pub fn is_idempotent(&self) -> bool {

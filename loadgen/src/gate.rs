@@ -58,7 +58,7 @@ impl Judgement {
     }
 }
 
-#[derive(Debug, Default, Args)]
+#[derive(Debug, Clone, Default, Args)]
 pub struct Limits {
     /// Fail if the p99 latency of acknowledgements is higher. With any limit, the run must also hold its --rate, and exits with 3
     /// if it cannot tell

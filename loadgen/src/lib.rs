@@ -13,6 +13,7 @@ extern crate thalweg_loadgen_traffic;
 pub mod answer;
 pub mod cli;
 pub mod compare;
+pub mod fit;
 pub mod gate;
 pub mod merge;
 pub mod observer;

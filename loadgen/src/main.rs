@@ -4,20 +4,23 @@
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 
-use clap::{CommandFactory, FromArgMatches};
 use thalweg_loadgen::cli::{Cli, Command, FakeBrokerOptions};
 use thalweg_loadgen::fake_broker::{FakeBroker, Script};
 use thalweg_loadgen::gate::Verdict;
 use thalweg_loadgen::run::RunError;
-use thalweg_loadgen::{compare, merge, page, report, run, sweep, verify};
+use thalweg_loadgen::{compare, fit, merge, page, report, run, sweep, verify};
 
 fn main() -> ExitCode {
     let commit = report::COMMIT.get_or_init(|| thalweg_commit::commit!());
     let version: &str = format!("{} (Commit:{commit})", env!("CARGO_PKG_VERSION")).leak();
-    let matches = Cli::command().version(version).get_matches();
-    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    let (cli, warnings) =
+        Cli::read(std::env::args_os().collect(), version).unwrap_or_else(|error| error.exit());
+    for warning in warnings {
+        let _lost = writeln!(io::stderr(), "{warning}");
+    }
     let outcome = match cli.command {
         Command::Run(options) => run::run(&options),
+        Command::Fit(options) => fit::fit(&options),
         Command::Sweep(options) => sweep::sweep(&options).map(Verdict::from),
         Command::Compare(options) => compare::compare(&options),
         Command::Merge(options) => merge::merge(&options).map(Verdict::from),

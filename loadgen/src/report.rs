@@ -88,6 +88,9 @@ pub fn table(m: &Measured, repeats: &[Measured]) -> String {
             ),
         );
     }
+    if let Some(busy) = m.consumer_busy {
+        row("busiest consumer", format!("processing for {:.0} % of the time", busy * 100.0));
+    }
     if let Some(catch_up) = CatchUp::mean(&m.catch_ups) {
         row("caught up", catch_up.describe(m.record_bytes));
     }
@@ -136,7 +139,7 @@ pub fn table(m: &Measured, repeats: &[Measured]) -> String {
 }
 
 /// The partitions and replicas under load, and the settings that decide what an acknowledgement means.
-fn layout(target: &Target) -> String {
+pub(crate) fn layout(target: &Target) -> String {
     let mut parts =
         vec![format!("{} on {}", counted(target.partitions, "partition"), counted(target.brokers, "broker"))];
     parts.extend(
@@ -245,6 +248,7 @@ pub fn measured_json(m: &Measured) -> Value {
     let conditions = json!({
         "batching": m.batching(),
         "undelivered_records": s.undelivered_records,
+        "consumer_busy": m.consumer_busy,
         "open_batches": m.open_batches,
         "mean_value_bytes": m.value_bytes(),
         "consumer_group": s.group,

@@ -64,6 +64,18 @@ pub fn measure(
     Ok(measure_into(&Outputs::default(), options, access, interrupts)?.repeats)
 }
 
+/// The last repeat, and the document that `--json` would get.
+pub(crate) fn measure_once(
+    options: &RunOptions,
+    access: &Arc<Access>,
+    interrupts: &Interrupts,
+) -> Result<(Measured, serde_json::Value), RunError> {
+    let outputs = Outputs::default();
+    let mut results = measure_into(&outputs, options, access, Some(interrupts))?;
+    let document = crate::report::document(&results.repeats, &results.config);
+    Ok((results.repeats.pop().ok_or(ClusterError::Interrupted)?, document))
+}
+
 fn measure_into<'o>(
     outputs: &'o Outputs,
     options: &RunOptions,

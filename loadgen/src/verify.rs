@@ -16,6 +16,7 @@ use crate::cli::VerifyOptions;
 use crate::clock::Clock;
 use crate::cluster::{Cluster, Placed, by_leader};
 use crate::compress::Codec;
+use crate::consumer::Processors;
 use crate::driver::{Driver, DriverChoice};
 use crate::leaders::Leaders;
 use crate::ledger::{self, Acked, Ledger};
@@ -54,6 +55,10 @@ fn reading(driver: Driver, timeout: Duration, committed: bool) -> Traffic {
         keyed: None,
         compressible_percent: None,
         rate: Rate::Max,
+        burst: None,
+        processing_time: Duration::ZERO,
+        fetch_min_bytes: 1,
+        fetch_max_wait_ms: 100,
         warmup: Duration::ZERO,
         duration: timeout,
         goal: Goal::None,
@@ -151,14 +156,18 @@ fn read_once(
         producers_left: AtomicUsize::new(0),
         targets: OnceLock::new(),
         lagging: Lagging::default(),
+        processors: Processors::default(),
         ledger: None,
         budget: Arc::new(Budget::new(None)),
         failed: AtomicBool::new(false),
     });
     plan.targets.get_or_init(|| ends);
     let gates = Arc::new((Barrier::new(2), Barrier::new(2)));
-    let consumers =
-        by_leader(&plan.placed).into_values().map(|partitions| ConsumerJob { group: 0, partitions });
+    let consumers = by_leader(&plan.placed).into_values().map(|partitions| ConsumerJob {
+        group: 0,
+        member: 0,
+        partitions,
+    });
     let jobs = Jobs { consumers: consumers.collect(), ..Jobs::default() };
     let worker = worker::spawn(plan.clone(), 0, jobs, gates.clone())?;
     gates.0.wait();

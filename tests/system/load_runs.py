@@ -208,6 +208,33 @@ def a_broker_that_advertises_another_cluster_is_refused(work: Path, server: Serv
     expect("advertised.listeners" in said and "stray" not in tool(server, "topics", "--list"), said)
 
 
+def fit_reads_the_brokers_usage_and_names_slow_consumers(work: Path, server: Server) -> None:
+    """One consumer processes 200 records a second, so the first rate that fails is near that."""
+    command = [program("thalweg-loadgen"), "fit", "--bootstrap-server", server.bootstrap, "--json", str(work / "fit.json"),
+               *"--rate 120/s --retention 1h --partitions 2 --consumers 1 --processing-time 5ms --warmup 500ms --duration 2s".split()]
+    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=300, check=False)
+    expect(done.returncode != 2, done.stderr)
+    answer = json.loads((work / "fit.json").read_text())["fit"]
+    expect(answer["headroom"] * 120 <= 220 and 440e6 < answer["space"]["retained"] < 480e6, done.stdout)
+    expect(answer["brokers"][0]["received_bytes"] > 60_000 and answer["brokers"][0]["disks"][0]["commits"] > 0, done.stdout)
+    # A stall of this machine may end the search at a lower rate.
+    expect(answer["limit"]["kind"] == "consumers" or answer["search"]["failed_records_per_second"] < 200, done.stdout)
+    expect("-fit-" not in tool(server, "topics", "--list"), "a topic was left behind")
+
+
+def a_sweeps_own_brokers_take_tls_and_a_login(work: Path, _server: Server) -> None:
+    out = work / "secured"
+    command = [program("thalweg-loadgen"), "sweep", "--server-bin", program("thalweg-server"), "--out", str(out), *BRIEF[:4],
+               *"--security-protocol SASL_SSL --shards 1 --rate 100/s --repeats 1".split()]
+    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=300, check=False)
+    expect(done.returncode == 0, done.stdout + done.stderr)
+    result = (out / "results/001-1.json").read_text()
+    config = json.loads(result)["config"]
+    expect((config["security_protocol"], config["sasl_mechanism"]) == ("SASL_SSL", "PLAIN"), f"{config}")
+    password = (out / "sweep-client.properties").read_text().split('password="')[1].split('"')[0]
+    expect(password not in result + (out / "report.html").read_text(), "the password is in the results")
+
+
 def main() -> None:
     if len(sys.argv) != 2:
         sys.exit(__doc__)
@@ -223,6 +250,7 @@ def main() -> None:
                       an_applications_share_group_keeps_its_records, changes_that_others_make_during_a_run_are_reported,
                       an_application_that_joins_the_group_gets_its_records, a_sample_whose_values_repeat_in_a_batch_is_named,
                       a_sweep_stops_before_a_running_brokers_disk_is_full,
+                      fit_reads_the_brokers_usage_and_names_slow_consumers, a_sweeps_own_brokers_take_tls_and_a_login,
                       a_topic_stays_if_anyone_else_wrote_to_it_at_any_time, a_broker_that_advertises_another_cluster_is_refused):
             check(work, server)
             print(f"ok {check.__name__}", flush=True)

@@ -1,8 +1,9 @@
 //! Holds the lines to paste against the current settings, with the measurements of a sweep's confirmation.
 
+use super::choice::Finding;
 use super::noise::Noise;
 use super::study::{Candidate, Metric, Table};
-use super::{sentence, words};
+use super::{parameter, sentence, words};
 use crate::compare::difference::LEVEL;
 use crate::stored::Point;
 
@@ -70,4 +71,15 @@ impl Baseline {
             )),
         }
     }
+}
+
+/// The answer for settings of which none is advised.
+pub(super) fn unchanged(findings: &[Finding<'_>]) -> Option<String> {
+    let is_kept = |found: &&Finding<'_>| {
+        found.study.factor.names.iter().all(|name| parameter::has_current_value(name))
+            && found.effect.sentence.kind != sentence::Kind::Depends
+    };
+    let titles = Vec::from_iter(findings.iter().filter(is_kept).map(|found| found.study.factor.title()));
+    (!titles.is_empty())
+        .then(|| format!("Keep your current {}: no other value is shown to be better.", titles.join(" and ")))
 }

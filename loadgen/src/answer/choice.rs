@@ -19,6 +19,33 @@ pub struct Finding<'t> {
 }
 
 impl Finding<'_> {
+    /// The points of the values that are still in contention.
+    pub fn open_points(&self) -> Vec<String> {
+        let levels = match self.effect.sentence.kind {
+            Kind::Inconclusive => contenders(&self.study),
+            Kind::Use => Some(self.verdict.winners()).filter(|winners| winners.len() > 1).unwrap_or_default(),
+            _ => Vec::new(),
+        };
+        levels
+            .into_iter()
+            .flat_map(|level| self.study.points_at(level))
+            .filter_map(|one| one.point.sweep_point.clone())
+            .collect()
+    }
+
+    /// For a sweep beside other work, which may favor any value.
+    pub fn leave_undecided(&mut self) {
+        if self.study.factor.is_setting() && self.effect.sentence.kind != Kind::Untested {
+            let headline = format!("{} is undecided", words::capitalized(&self.study.factor.subject()));
+            self.effect.sentence = Sentence {
+                kind: Kind::Inconclusive,
+                headline,
+                reason: "other programs have used the cores.".into(),
+            };
+            self.effect.levels.iter_mut().for_each(|level| level.is_recommended = false);
+        }
+    }
+
     /// The setting whose value decides the value of this one.
     fn deciding_setting(&self) -> Option<usize> {
         let Verdict::Depends { on, .. } = self.verdict else { return None };

@@ -1,5 +1,7 @@
 //! Checks that a sweep measured what it planned: every measurement, and all with the same settings.
 
+use serde_json::Value;
+
 use super::{grouped, parameter, words};
 use crate::stored::Point;
 use crate::stored::settings::{self, Settings};
@@ -21,6 +23,29 @@ pub fn unfinished(points: &[&Point], plan: &Plan) -> Option<String> {
         let count = ids().map(done).sum::<usize>();
         let measurements = words::counted(&format!("{count}{total}"), "measurement");
         format!("The sweep is unfinished after {measurements}. Run its command again to resume it.")
+    })
+}
+
+/// Says so if other programs have used so much of the machine of a sweep's own brokers that they may decide the answer.
+pub fn disturbance(points: &[&Point]) -> Option<String> {
+    const CORES_SHARE_MAX: f64 = 0.2;
+    let share = |repeat: &Value| {
+        let of_brokers = repeat["server_cpu_seconds"].as_f64()? / repeat["window_seconds"].as_f64()?;
+        Some(
+            (repeat["core_busy_less_own"].as_f64()? - of_brokers)
+                / repeat["core_busy"].as_array()?.len() as f64,
+        )
+    };
+    let own = points.iter().filter(|point| point.server["shares_cores"].is_boolean());
+    let shares = Vec::from_iter(own.flat_map(|point| &point.repeats).filter_map(share));
+    let disturbed = Vec::from_iter(shares.iter().copied().filter(|share| *share > CORES_SHARE_MAX));
+    (disturbed.len() * 4 > shares.len()).then(|| {
+        format!(
+            "Other programs used {:.0} % of the cores in {} of {} measurements, so nothing is advised. Stop them, and measure again with --fresh.",
+            100.0 * crate::stats::median(&disturbed),
+            disturbed.len(),
+            shares.len()
+        )
     })
 }
 

@@ -11,6 +11,8 @@ pub struct Factor<'p> {
     pub names: Vec<&'p str>,
     /// The value of each name at each level; in ascending order if they are quantities.
     pub levels: Vec<Vec<&'p str>>,
+    /// Whether it is the thread count of brokers that compete with the load generator for cores.
+    pub shares_cores: bool,
 }
 
 /// The factors of `points`, in alphabetical order. A parameter whose value follows from another's joins its factor.
@@ -39,7 +41,9 @@ impl<'p> Factor<'p> {
             let size = |level: &[&str]| quantity(level[0]).unwrap_or(0.0);
             levels.sort_by(|a, b| size(a).total_cmp(&size(b)));
         }
-        Self { names, levels }
+        let shares_cores = matches!(names[..], [name] if words::is_shards(name))
+            && points.iter().any(|point| point.server["shares_cores"] == true && !point.has_lag());
+        Self { names, levels, shares_cores }
     }
 
     /// The index of the point's level.
@@ -50,7 +54,7 @@ impl<'p> Factor<'p> {
 
     /// Whether a sweep may recommend a level.
     pub fn is_setting(&self) -> bool {
-        self.names.iter().all(|name| parameter::is_setting(name))
+        !self.shares_cores && self.names.iter().all(|name| parameter::is_setting(name))
     }
 
     /// Why the point's level cannot be used, if a sweep could otherwise recommend it.

@@ -20,6 +20,7 @@ mod sentence;
 mod study;
 #[cfg(test)]
 mod tests;
+pub mod threads;
 mod verdict;
 pub mod words;
 pub mod workload;
@@ -53,7 +54,7 @@ pub struct Answer {
     pub legend: String,
     /// Reasons not to rely on the answer.
     pub doubts: Vec<String>,
-    /// What the lines gain over the current settings, or why there are none. `None` if no value that has a current one is advised.
+    /// What the lines gain over the current settings, or why there are none. `None` if no parameter has a current value.
     pub baseline: Option<String>,
     pub blocks: Vec<Block>,
     /// The parameters and values that the sweep's own points favor.
@@ -62,6 +63,12 @@ pub struct Answer {
     /// The id of the chosen point, if its advice replaces current settings.
     #[serde(skip)]
     pub to_confirm: Option<String>,
+    /// The points whose thread counts are ranked at an equal rate, and that rate.
+    #[serde(skip)]
+    pub to_equalize: Option<(Vec<String>, f64)>,
+    /// The ids of the points for which more repeats may decide something.
+    #[serde(skip)]
+    pub open_points: Vec<String>,
     pub workload: String,
     /// The names of the points that are ranked, or that a doubt names as not ranked.
     pub points: Vec<String>,
@@ -178,7 +185,23 @@ impl Answer {
         if let Some(chosen) = chosen {
             choice::withdraw_redundant(chosen, &mut findings);
         }
+        let mut to_equalize = None;
+        for Finding { study, effect, .. } in
+            findings.iter_mut().filter(|found| found.study.factor.shares_cores)
+        {
+            to_equalize = chosen.and_then(|chosen| threads::to_measure(study, chosen));
+            let (sentence, remark) =
+                threads::verdict(study, to_equalize.as_ref().map_or(&[], |(ids, _)| ids), confirmations);
+            (effect.sentence, effect.remarks) = (sentence, vec![remark]);
+        }
         let mut doubts = doubts(&points);
+        let disturbance = consistency::disturbance(&points);
+        let open_points =
+            Vec::from_iter(findings.iter().filter(|_| disturbance.is_none()).flat_map(Finding::open_points));
+        if disturbance.is_some() {
+            findings.iter_mut().for_each(Finding::leave_undecided);
+        }
+        doubts.extend(disturbance);
         if chosen.is_none() && findings.iter().any(|found| found.effect.sentence.kind == sentence::Kind::Use)
         {
             doubts
@@ -199,10 +222,12 @@ impl Answer {
             p99_heading: table.objective.p99_heading(first),
             legend: legend(table),
             doubts,
-            baseline: baseline.map(|baseline| baseline.sentence),
+            baseline: baseline.map(|baseline| baseline.sentence).or_else(|| baseline::unchanged(&findings)),
             blocks,
             advice,
             to_confirm: to_confirm.and_then(|chosen| chosen.sweep_point.clone()),
+            to_equalize,
+            open_points,
             workload: workload::sentence(&points),
             points: points.iter().map(|point| point.name()).collect(),
             chosen: chosen.map(|one| one.point.name()),

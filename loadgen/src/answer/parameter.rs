@@ -87,7 +87,7 @@ pub fn is_setting(parameter: &str) -> bool {
     setting(parameter).is_some()
 }
 
-/// Whether advice for it replaces a value that is in force. A partition count is chosen for each new topic.
+/// Whether advice for it replaces an effective value. A partition count is chosen for each new topic.
 pub fn has_current_value(parameter: &str) -> bool {
     is_setting(parameter) && parameter != "partitions"
 }
@@ -138,10 +138,8 @@ pub fn blocks(varied: &BTreeMap<String, String>) -> Vec<Block> {
     for (parameter, value) in varied {
         match setting(parameter) {
             Some(Setting::Broker(key)) => broker.push(line(key, value)),
-            Some(Setting::Partitions) => {
-                defaults.push(line("num.partitions", value));
-                topic.push(format!("--partitions {value}"));
-            }
+            // As a default of the broker, it would also apply to topics with other workloads.
+            Some(Setting::Partitions) => topic.push(format!("--partitions {value}")),
             Some(Setting::Topic(key)) => {
                 let default = HARMLESS_ON_TOPIC.iter().find(|(name, _)| *name == key);
                 defaults.extend(default.map(|(_, default)| line(default, value)));
@@ -195,7 +193,7 @@ mod tests {
         let pairs = varied.split(' ').filter_map(|pair| pair.split_once('='));
         let found = blocks(&pairs.map(|(k, v)| (k.to_string(), v.to_string())).collect());
         let expected = [
-            "cache.bytes=1000000|num.shards=2|# Defaults for topics|num.partitions=16|log.segment.bytes=16777216",
+            "cache.bytes=1000000|num.shards=2|# Defaults for topics|log.segment.bytes=16777216",
             "--partitions 16 --config segment.bytes=16777216",
             "batch.size=65536|linger.ms=5",
             "fetch.max.bytes=1048576",

@@ -183,7 +183,7 @@ fn a_setting_that_depends_on_another_is_pasted_for_the_others_recommended_value(
     let expected = "The thread count (shards) depends on the partition count: use 1 thread with 1 partition, and 2 \
                     threads with 9 partitions.";
     assert_eq!(sentences(&found)[1], expected);
-    assert_eq!(pasted(&found), "num.shards=2|# Defaults for topics|num.partitions=9 / --partitions 9");
+    assert_eq!(pasted(&found), "num.shards=2 / --partitions 9");
 }
 
 #[test]
@@ -483,4 +483,61 @@ fn the_lines_must_beat_the_current_settings_when_they_are_measured_again() {
     );
     assert!(matches!(with(200.0, 201.0), (false, true, sentence) if sentence.contains("gained nothing")));
     assert!(answer(&all).baseline.unwrap().starts_with("Not confirmed"));
+}
+
+#[test]
+fn thread_counts_that_share_cores_with_the_load_are_ranked_by_their_cost_and_never_advised() {
+    let mut all = points(&[("shards=1", 100.0), ("shards=2", 50.0)]);
+    for (point, rate) in all.iter_mut().zip([1000, 500]) {
+        point.server = json!({ "shares_cores": true });
+        set(point, "records_per_second", &json!(rate));
+    }
+    assert_eq!(answer(&all).to_equalize, Some((vec!["shards=1".into(), "shards=2".into()], 250.0)));
+    let at_equal_rate = |(id, cost): (&str, f64)| {
+        let repeats = QUIET
+            .map(|factor| json!({ "server_cpu_us_per_record": cost * factor, "rate_held": true }))
+            .into();
+        let (table, config) = (threads::TABLE.into(), json!({ "rate_records_per_second": 250 }));
+        Point { table, config, repeats, varied: [("point".into(), id.into())].into(), ..Point::default() }
+    };
+    let plan = |_: &Point| Plan {
+        confirmations: [("shards=1", 8.0), ("shards=2", 4.0)].map(at_equal_rate).into(),
+        ..Plan::default()
+    };
+    let found = answers(&all, plan).answers.remove(0);
+    assert!(
+        sentences(&found)[0].contains("4.00 µs with 2 threads, and 8.00 µs with 1 thread. The first is"),
+        "{:?}",
+        sentences(&found)
+    );
+    assert_eq!(pasted(&found), "");
+}
+
+#[test]
+fn a_sweep_beside_a_busy_program_advises_nothing_and_says_why() {
+    for (other_cores, lines) in [(0.1, "--partitions 8"), (0.9, "")] {
+        let mut all = points(&[("partitions=1", 50.0), ("partitions=8", 100.0)]);
+        for point in &mut all {
+            point.server = json!({ "shares_cores": false });
+            let fields = json!({ "window_seconds": 2, "server_cpu_seconds": 1, "core_busy": [1, 1], "core_busy_less_own": 0.5 + other_cores });
+            fields.as_object().unwrap().iter().for_each(|(field, value)| set(point, field, value));
+        }
+        let found = answer(&all);
+        assert_eq!(
+            (pasted(&found).as_str(), found.doubts.concat().contains("Other programs used 45 %")),
+            (lines, lines.is_empty())
+        );
+    }
+}
+
+#[test]
+fn only_the_values_in_contention_get_more_repeats() {
+    let open = |values| answer(&points(values)).open_points;
+    assert_eq!(
+        open(&[("partitions=1", 50.0), ("partitions=8", 100.0), ("partitions=64", 99.0)]),
+        ["partitions=8", "partitions=64"]
+    );
+    assert_eq!(open(&[("partitions=1", 50.0), ("partitions=8", 100.0)]), [""; 0]);
+    let noisy = ["partitions=1", "partitions=8"].map(|varied| point(varied, (100.0, 1.0), &[0.5, 1.0, 2.0]));
+    assert_eq!(answer(&noisy).open_points.len(), 2);
 }

@@ -80,6 +80,15 @@ fn producers(all: Points<'_>) -> Option<String> {
     parts.extend(all.each(record_size).map(|sizes| format!("records of {sizes}")));
     parts.extend(all.each(|point| Some(format!("payloads from {}", point.config["payload_file"].as_str()?))));
     parts.extend(all.each(pace));
+    parts.extend(all.each(|point| Some(format!("bursts of {}x", point.config["burst"]["factor"].as_f64()?))));
+    parts.extend(all.each(|point| {
+        let hot = &point.config["keyed"]["hot_keys"];
+        Some(format!(
+            "{} % of the records on {}",
+            hot["percent"].as_u64()?,
+            counted(&hot["keys"].to_string(), "key")
+        ))
+    }));
     let unacknowledged =
         all.each(|point| Some(point.config["keyed"]["buffer_records"].as_u64()?.to_string()));
     parts.extend(unacknowledged.map(|records| format!("up to {records} unacknowledged records each")));
@@ -135,6 +144,8 @@ fn consumers(all: Points<'_>) -> Option<String> {
     parts.extend(groups.map(|groups| format!("in each of {groups} groups")));
     parts.extend(all.any("share_group", Value::is_string).then(|| "in a share group".into()));
     parts.extend(all.any("commit", |commit| *commit == true).then(|| "with commits".into()));
+    let processing = all.each(|point| point.config["processing_time_us"].as_f64().map(crate::screen::time));
+    parts.extend(processing.map(|time| format!("taking {time} for each record")));
     parts.extend(all.any("replay", |replay| *replay == true).then(|| "replaying".into()));
     parts.extend(all.each(|point| point.config["lag_bytes"].as_f64().map(size)).map(|lag| lag + " behind"));
     Some(parts.join(" "))

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{Acks, RunOptions};
-use crate::payload::VERIFIABLE_HEADER_BYTES;
+use crate::payload::{Delimiter, VERIFIABLE_HEADER_BYTES};
 use crate::plan::{From, Traffic};
 use crate::producer::keyed::single_record_batch_bytes;
 use crate::units::Rate;
@@ -79,7 +79,7 @@ impl RunOptions {
         self.check_application_options(traffic)
     }
 
-    /// Checks `--keyed`, `--groups` and `--compressible`.
+    /// Checks the options that imitate an application.
     fn check_application_options(&self, traffic: &Traffic) -> Result<(), String> {
         let writes = self.producers > 0 || self.lag.is_some_and(|bytes| bytes > 0);
         let one_record = single_record_batch_bytes(traffic) as u64;
@@ -93,6 +93,22 @@ impl RunOptions {
                 self.payload_file.is_some() && !writes,
                 "--payload-file needs --producers above 0, or a --lag to write".into(),
             ),
+            (self.key_separator == Some(Delimiter::None), "--key-separator needs a text, such as \\t".into()),
+            (
+                self.burst.is_some() && (traffic.offered_records_per_second().is_none() || self.lag.is_some()),
+                "--burst needs producers with a --rate, and no --lag".into(),
+            ),
+            (
+                self.burst.is_some_and(|burst| !self.duration.as_nanos().is_multiple_of(burst.period_ns.into())),
+                "--duration must be a multiple of the period of --burst".into(),
+            ),
+            (
+                self.consumers == 0
+                    && (self.processing_time.or(self.fetch_max_wait).is_some() || self.fetch_min_bytes.is_some() || self.consumer_config.is_some()),
+                "--processing-time, --fetch-min-bytes, --fetch-max-wait and --consumer-config need --consumers above 0".into(),
+            ),
+            (traffic.processing_time > Duration::from_secs(60), "--processing-time must not exceed 1m".into()),
+            (self.effective_fetch_wait() >= self.drain && self.fetch_max_wait.is_some(), "--fetch-max-wait must be below --drain".into()),
             (self.keyed && self.keys > 0, "--keyed cannot be used with --keys: use --distinct-keys".into()),
             (self.keyed && self.transaction > 0, "--keyed cannot be used with --transaction".into()),
             (

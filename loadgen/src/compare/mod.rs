@@ -73,8 +73,17 @@ const WORKLOAD: [&str; 23] = [
     "abort_every",
 ];
 /// Fields of the workload whose absence means that their option was not used.
-const OPTIONAL_WORKLOAD: [&str; 5] =
-    ["keyed", "compressible_percent", "record_sizes", "payload_content", "commit"];
+const OPTIONAL_WORKLOAD: [&str; 9] = [
+    "burst",
+    "processing_time_us",
+    "fetch_min_bytes",
+    "fetch_max_wait_ms",
+    "keyed",
+    "compressible_percent",
+    "record_sizes",
+    "payload_content",
+    "commit",
+];
 
 /// Parts of the runs' warnings that a comparison repeats, besides those that it derives from their figures.
 const PASSED_ON: [&str; 5] =

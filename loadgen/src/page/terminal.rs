@@ -3,6 +3,8 @@
 
 mod answer;
 
+pub(crate) use answer::paragraph;
+
 use super::data::{Page, PointData};
 use crate::screen::time;
 use crate::stats::range;

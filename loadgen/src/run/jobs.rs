@@ -31,13 +31,19 @@ pub(super) fn divide(
     }
     let (mut consumers, members) =
         (Vec::new(), if has_members { traffic.consumers * traffic.groups } else { 0 });
+    let mut dealt = 0;
     for partitions in by_leader.values().filter(|_| !has_members) {
         // A consumer without a partition would have nothing to do.
         for c in 0..traffic.consumers.min(partitions.len()) {
             let share: Vec<u32> = partitions.iter().copied().skip(c).step_by(traffic.consumers).collect();
-            consumers
-                .extend((0..traffic.groups).map(|group| ConsumerJob { group, partitions: share.clone() }));
+            let member = (dealt + c) % traffic.consumers;
+            consumers.extend((0..traffic.groups).map(|group| ConsumerJob {
+                group,
+                member,
+                partitions: share.clone(),
+            }));
         }
+        dealt += partitions.len();
     }
     let mut jobs = vec![Jobs::default(); threads.min((producers.len() + consumers.len() + members).max(1))];
     let count = jobs.len();

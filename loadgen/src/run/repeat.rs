@@ -17,6 +17,7 @@ use crate::catch_up::{CatchUp, Lagging};
 use crate::cli::RunOptions;
 use crate::clock::Clock;
 use crate::cluster::{Cluster, ClusterError, Placed};
+use crate::consumer::Processors;
 use crate::consumer::group::{ConsumerGroup, GroupMembership, GroupOptions};
 use crate::consumer::share_group::{Membership, ShareGroup, ShareGroupOptions};
 use crate::host::{self, Reading};
@@ -275,6 +276,7 @@ impl Repeat<'_> {
             producers_left: AtomicUsize::new(lanes),
             targets: OnceLock::new(),
             lagging: Lagging::all(if self.traffic.goal == Goal::CatchUp { self.placed.len() } else { 0 }),
+            processors: Processors::of(self.traffic),
             ledger,
             budget: self.results.budget.clone(),
             failed: AtomicBool::new(false),
@@ -433,6 +435,8 @@ fn add_outcomes(measured: &mut Measured, plan: &Plan, window: &Window, outcomes:
         measured.errors.extend_from_slice(&outcome.errors);
     }
     measured.errors.dedup();
+    measured.consumer_busy =
+        plan.processors.busiest_seconds().map(|busy| busy / measured.window_seconds.max(1e-9));
     measured.throttle = throttle(plan);
     measured.finished = SystemTime::now();
     measured.pauses = Pauses::of(&measured.stats.stops, window.start_ns..plan.clock.now(), |index| {

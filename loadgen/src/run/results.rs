@@ -1,7 +1,7 @@
 //! The results of a run, and the files that hold them. The files are also written while the run goes on, so that a
 //! crash loses only the last `--save-interval`.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -41,9 +41,7 @@ impl Outputs {
     }
 
     pub(super) fn of(o: &RunOptions) -> Result<Self, String> {
-        let inputs = [&o.ledger, &o.command_config, &o.payload_file];
-        let inputs = Vec::from_iter(inputs.into_iter().flatten().map(PathBuf::as_path));
-        Self::new(Kind::Result, o.json.as_deref(), o.hdr.as_deref(), &inputs)
+        Self::new(Kind::Result, o.json.as_deref(), o.hdr.as_deref(), &o.inputs())
     }
 
     /// Writes the files, and prints the table whatever happens to them. Returns true if nothing has failed.
@@ -162,5 +160,9 @@ fn config(o: &RunOptions, traffic: &Traffic, access: &Access, target: &Target) -
         "threads": o.threads, "cpus": o.cpus.as_ref().map(|c| &c.0), "warmup_seconds": o.warmup.as_secs_f64(),
         "duration_seconds": o.duration.as_secs_f64(), "repeats": o.repeats, "verify": o.verify, "ledger": o.ledger.is_some(),
     });
-    report::joined([of_target, of_producers, of_consumers, of_run])
+    let of_application = json!({
+        "burst": o.burst, "processing_time_us": o.processing_time.map(|time| time.as_secs_f64() * 1e6),
+        "fetch_min_bytes": o.fetch_min_bytes, "fetch_max_wait_ms": o.fetch_max_wait.map(|time| time.as_millis() as u64),
+    });
+    report::joined([of_application, of_target, of_producers, of_consumers, of_run])
 }

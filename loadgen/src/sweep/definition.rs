@@ -4,13 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use clap::Parser;
-
 use super::isolation::{self, ServerFile};
 use super::options::SweepOptions;
 use super::properties::{self, MIN_IN_SYNC, Properties, REPLICATION_FACTOR};
 use super::scenario::{Point, Scenario};
-use super::{Settings, precedence, relevance, tuning};
+use super::{Settings, precedence, process, relevance, tuning};
 use crate::cli::{Cli, Command, RunOptions};
 
 const MEASUREMENTS_MAX: usize = 100_000;
@@ -22,6 +20,10 @@ pub struct Definition<'a> {
     pub warmup: String,
     pub duration: String,
     pub repeats: u32,
+    /// The most repeats of a point whose answer is open.
+    pub repeats_max: u32,
+    /// Whether the threads of its own brokers and of the load generator compete for cores at any point.
+    pub shares_cores: bool,
     pub out: PathBuf,
     /// The directory below which the sweep's own brokers keep their data.
     pub data: PathBuf,
@@ -43,11 +45,14 @@ impl<'a> Definition<'a> {
             given.as_deref().or(scenario.as_deref()).unwrap_or(default).to_string()
         };
         let out = std::path::absolute(options.out()).map_err(|e| format!("--out: {e}"))?;
+        let repeats = options.repeats.or(scenario.repeats).unwrap_or(3);
         let mut this = Self {
             points: scenario.points()?,
             warmup: or(&options.warmup, &scenario.warmup, "2s"),
             duration: or(&options.duration, &scenario.duration, "10s"),
-            repeats: options.repeats.or(scenario.repeats).unwrap_or(3),
+            repeats,
+            repeats_max: options.repeats_max.or(options.repeats).unwrap_or(repeats.saturating_mul(2)),
+            shares_cores: false,
             data: options.data.clone().unwrap_or_else(|| out.join("data")),
             properties: Properties::default(),
             server_file: ServerFile::default(),
@@ -64,10 +69,32 @@ impl<'a> Definition<'a> {
         }
         this.check_points()?;
         relevance::check(&this)?;
+        this.shares_cores = options.server_bin.is_some() && this.lacks_cores()?;
         Ok(this)
     }
 
+    fn lacks_cores(&self) -> Result<bool, String> {
+        let or_all = |cpus: Vec<usize>| {
+            BTreeSet::from_iter(if cpus.is_empty() { process::allowed_cpus() } else { cpus })
+        };
+        let of_brokers = or_all(self.options.server_cpus()?);
+        let of_load = or_all(self.options.cpus.as_deref().map_or(Ok(Vec::new()), crate::units::cpus)?);
+        let number =
+            |settings: &Settings, key: &str| settings.get(key).and_then(|value| value.parse::<usize>().ok());
+        let threads = |point: &Point| {
+            let shards = number(&self.server_settings(point), "num.shards")?
+                .saturating_mul(self.options.brokers as usize);
+            Some(shards.saturating_add(number(&point.settings, "threads").unwrap_or(1)))
+        };
+        let cores = of_brokers.union(&of_load).count();
+        Ok(!of_brokers.is_disjoint(&of_load)
+            && self.points.iter().filter_map(threads).any(|threads| threads > cores))
+    }
+
     fn check_size(&self) -> Result<(), String> {
+        if self.repeats_max < self.repeats {
+            return Err(format!("--repeats-max must be at least the {} repeats of each point", self.repeats));
+        }
         match self.points.len() * self.repeats as usize {
             1..=MEASUREMENTS_MAX => Ok(()),
             count => Err(format!(
@@ -161,7 +188,8 @@ impl<'a> Definition<'a> {
             notes_of_settings.extend(self.check_sizes(point)?);
             notes_of_settings.extend(self.check_durability(point)?);
             let refused = |e: String| format!("point {}: {}", point.name(), e.trim().replace('\n', " "));
-            let run = self.parse_run(point).map_err(refused)?;
+            let (run, warnings) = self.read_run(point).map_err(refused)?;
+            notes_of_settings.extend(warnings);
             self.check_run(&run).map_err(refused)?;
             let workload = format!("{} {run:?} {:?}", point.table, point.server_settings());
             if let (Some(same), true) = (workloads.insert(workload, point), notes.is_empty()) {
@@ -184,12 +212,16 @@ impl<'a> Definition<'a> {
 
     /// The options of a point's `run`, as that command parses them.
     pub fn parse_run(&self, point: &Point) -> Result<RunOptions, String> {
+        self.read_run(point).map(|(run, _)| run)
+    }
+
+    fn read_run(&self, point: &Point) -> Result<(RunOptions, Vec<String>), String> {
         let start = ["thalweg-loadgen", "run", "--bootstrap-server", "x:1"].map(str::to_string);
         let line = start.into_iter().chain(self.run_options(point, ""));
         // The rest of clap's message is the usage of `run`.
         let first_paragraph = |e: clap::Error| e.to_string().split("\n\n").next().unwrap_or("").to_string();
-        match Cli::try_parse_from(line).map_err(first_paragraph)?.command {
-            Command::Run(run) => Ok(*run),
+        match Cli::read(line.map(Into::into).collect(), "").map_err(first_paragraph)? {
+            (Cli { command: Command::Run(run) }, warnings) => Ok((*run, warnings)),
             _ => unreachable!("the command line names `run`"),
         }
     }

@@ -12,14 +12,16 @@ const OVERHEAD_S: f64 = 0.2;
 const RESTART_S: f64 = 0.3;
 const CLUSTER_RESTART_S: f64 = 1.5;
 /// The runs of a typical search: one without a rate, the probes, and the confirmation of the bound.
-const SEARCH_RUNS: f64 = 8.0;
+const SEARCH_RUNS: f64 = 11.0;
+/// The seconds that its overloaded probes take to drain.
+const SEARCH_DRAIN_S: f64 = 5.0;
 
 /// The estimated seconds from the start of each of `due` to the end of the sweep, followed by 0.
 pub fn seconds_left(sweep: &Definition<'_>, due: &[Due]) -> Vec<f64> {
     let o = sweep.options;
     let seconds = |text: &str| crate::units::duration(text).unwrap_or(Duration::ZERO).as_secs_f64();
     let run = seconds(&sweep.warmup) + seconds(&sweep.duration) + OVERHEAD_S + o.pause.as_secs_f64();
-    let measurement = if o.search_max { run * SEARCH_RUNS } else { run };
+    let measurement = if o.search_max { run * SEARCH_RUNS + SEARCH_DRAIN_S } else { run };
     let restart = if o.brokers > 1 { CLUSTER_RESTART_S } else { RESTART_S };
     let settings: Vec<_> = sweep.points.iter().map(|point| point.server_settings()).collect();
     let mut left = vec![0.0; due.len() + 1];
@@ -37,7 +39,7 @@ pub fn plan(sweep: &Definition<'_>, all: &[Due], due: &[Due]) -> String {
     let size = format!("{points} x {repeats}, {warmup} warm-up and {duration} each");
     let time = minutes(seconds_left(sweep, due)[0]);
     match all.len() - due.len() {
-        0 => format!("{size}: about {time}"),
+        0 => format!("{size}: about {time}, and more to confirm any advice"),
         done => format!("{size}: {done} of {} are already done, about {time} remaining", all.len()),
     }
 }

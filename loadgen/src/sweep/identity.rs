@@ -28,7 +28,13 @@ pub fn identity(sweep: &Definition<'_>, server_version: &str) -> Result<Value, S
     for (file, digest) in &mut payloads {
         *digest = File::open(file).and_then(checksum).map_err(at(Path::new(file)))?;
     }
+    let clients =
+        sweep.points.iter().flat_map(|point| &point.settings).filter(|(name, _)| name.ends_with("-config"));
+    let clients = clients
+        .map(|(_, file)| Ok((file, client_checksum(Path::new(file))?)))
+        .collect::<Result<BTreeMap<_, _>, String>>()?;
     Ok(json!({
+        "client_files": (!clients.is_empty()).then_some(clients), "security_protocol": o.security_protocol,
         METHOD_KEY: METHOD, "host": Host::read().name, "bootstrap_server": o.bootstrap_server,
         "server_bin": shown(o.server_bin.as_deref()), "brokers": o.brokers,
         "server_build": o.server_bin.as_deref().map(|program| build(program, server_version)),
@@ -53,6 +59,7 @@ pub fn describe_changes(keys: &[&str]) -> String {
     let name = |key: &&str| match (*key, key.strip_suffix("_content")) {
         ("host", _) => "the host".into(),
         ("points", _) => "the parameters or their values".into(),
+        ("client_files", _) => "the content of producer-config or consumer-config".into(),
         ("server_build", _) => "the build of --server-bin".into(),
         (_, Some(file)) => format!("the content of {}", option(file)),
         _ => option(key),

@@ -14,7 +14,7 @@ mod confirmation;
 mod definition;
 mod estimate;
 mod etcd;
-mod failure;
+pub(crate) mod failure;
 mod fingerprint;
 mod identity;
 mod isolation;
@@ -35,6 +35,7 @@ mod runner;
 pub mod scenario;
 mod scratch;
 pub mod search;
+mod security;
 mod space;
 pub mod store;
 mod summary;
@@ -71,7 +72,10 @@ pub fn sweep(options: &SweepOptions) -> Result<bool, RunError> {
         report::print(&list())?;
         return Ok(true);
     }
-    let sweep = Definition::of(options).map_err(RunError::Options)?;
+    let mut sweep = Definition::of(options).map_err(RunError::Options)?;
+    if !options.fresh && options.out.is_some() {
+        store::keep_ids(&sweep.out, &mut sweep.points);
+    }
     sweep.notes.iter().for_each(|note| try_eprintln!("{note}"));
     let all = order::order(&sweep.points, sweep.repeats);
     if options.plan_only {
@@ -151,6 +155,9 @@ fn measure_and_publish(
     };
     let mut runner = Runner { sweep, store, target: &mut target, interrupts, topic_findings, directory, log };
     let mut tally = runner.measure_all(due);
+    if !tally.is_interrupted && tally.failed == 0 {
+        tally = runner.measure_open_points();
+    }
     let is_on_full_disk =
         sweep.options.server_bin.is_none() && tally.failures.values().any(failure::Failure::is_of_disk);
     if !tally.is_interrupted && !is_on_full_disk {
@@ -171,6 +178,6 @@ fn counted(count: usize, noun: &str) -> String {
 }
 
 /// A random part for the name of a file, topic or group, which no other sweep on any machine chooses.
-fn unique() -> String {
+pub(crate) fn unique() -> String {
     format!("{:012x}", RandomState::new().hash_one(std::process::id()) >> 16)
 }

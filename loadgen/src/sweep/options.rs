@@ -59,6 +59,9 @@ pub struct SweepOptions {
     /// A setting of that broker at every point; may be repeated
     #[arg(long, value_name = "KEY=VALUE", requires = "server_bin")]
     pub server_set: Vec<String>,
+    /// Gives that broker TLS, a login with SASL/PLAIN, or both. TLS needs the program openssl
+    #[arg(long, value_name = "PROTOCOL", requires = "server_bin", conflicts_with = "bootstrap_server", value_parser = super::security::PROTOCOLS)]
+    pub security_protocol: Option<String>,
     /// Directory below which that broker gets a temporary one for its data [default: OUT/data]
     #[arg(long, value_name = "DIR", requires = "server_bin", value_parser = absolute)]
     pub data: Option<PathBuf>,
@@ -121,6 +124,9 @@ pub struct SweepOptions {
     /// number extends the existing sweep in --out
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub repeats: Option<u32>,
+    /// Where the answer is still open, measure on up to this many repeats [default: --repeats, or else twice the usual number]
+    #[arg(long, value_name = "REPEATS", value_parser = clap::value_parser!(u32).range(1..=1000))]
+    pub repeats_max: Option<u32>,
     /// Pause before each measurement
     #[arg(long, default_value = "500ms", value_parser = units::duration)]
     pub pause: Duration,

@@ -9,6 +9,8 @@ use crate::units;
 
 /// The options of `run` that name a group.
 const GROUP_OPTIONS: [&str; 2] = ["group", "share-group"];
+/// Those that name a file to read.
+pub const FILE_OPTIONS: [&str; 3] = ["payload-file", "producer-config", "consumer-config"];
 
 /// One combination of values.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -92,7 +94,9 @@ fn run_option(name: &str, value: &str, group_suffix: &str) -> Vec<String> {
     let value = match name {
         _ if GROUP_OPTIONS.contains(&name) => format!("{value}{group_suffix}"),
         // The commands in a report must work from any directory.
-        "payload-file" => std::path::absolute(value).map_or(value.into(), |path| path.display().to_string()),
+        _ if FILE_OPTIONS.contains(&name) => {
+            std::path::absolute(value).map_or(value.into(), |path| path.display().to_string())
+        }
         _ => value.to_string(),
     };
     // As a word of its own, a value such as -1 would be taken for an option.

@@ -6,7 +6,6 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use super::Settings;
@@ -55,7 +54,7 @@ pub fn of_server(testbed: &Testbed, file: &Path, settings: &Settings) -> ServerR
         return ServerReview { effective: Some(Settings::new()), ..ServerReview::default() };
     }
     let (broker, address) = testbed.first();
-    match describe_broker(&address) {
+    match describe_broker(testbed, &address) {
         Ok(described) => ServerReview::of(settings, &described, &config_warnings(&broker.logged(), file)),
         // A broker on which DescribeConfigs fails is still measured.
         Err(e) => {
@@ -94,8 +93,8 @@ pub fn is_same_value(one: &str, other: &str) -> bool {
     plain(one) == plain(other) || one.parse::<f64>().is_ok_and(|number| other.parse() == Ok(number))
 }
 
-fn describe_broker(address: &str) -> Result<Vec<Described>, ClusterError> {
-    let mut cluster = Cluster::new(address, None, Arc::default());
+fn describe_broker(testbed: &Testbed, address: &str) -> Result<Vec<Described>, ClusterError> {
+    let mut cluster = Cluster::new(address, None, testbed.access.clone());
     cluster.check_versions(&[wire::DESCRIBE_CONFIGS])?;
     let brokers = cluster.metadata(&[])?.brokers;
     let broker = brokers.iter().find(|broker| address.ends_with(&format!(":{}", broker.port)));

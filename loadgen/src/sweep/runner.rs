@@ -14,7 +14,7 @@ use super::scenario::Point;
 use super::search::{self, Limits, Search};
 use super::store::Store;
 use super::target::Target;
-use super::{Due, estimate, out_file};
+use super::{Due, estimate, order, out_file};
 use crate::interrupts::Interrupts;
 
 /// What the measurements of a sweep need.
@@ -93,6 +93,39 @@ impl Runner<'_> {
         tally
     }
 
+    /// Adds a repeat at a time to the points that an undecided answer rests on.
+    pub fn measure_open_points(&mut self) -> Tally {
+        let (points, last) = (&self.sweep.points, self.sweep.repeats_max);
+        for repeat in self.sweep.repeats + 1..=last {
+            // A sweep that is resumed has left this repeat behind.
+            if points.iter().any(|point| self.store.has(point, repeat + 1)) {
+                continue;
+            }
+            let open = BTreeSet::from_iter(
+                self.store.answers().unwrap_or_default().into_iter().flat_map(|answer| answer.open_points),
+            );
+            let is_due = |(number, index): &Due| {
+                *number == repeat
+                    && open.contains(&points[*index].id)
+                    && !self.store.has(&points[*index], repeat)
+            };
+            let due = Vec::from_iter(order::order(points, repeat).into_iter().filter(is_due));
+            if due.is_empty() {
+                continue;
+            }
+            try_eprintln!(
+                "the answer is open, so {} of {} points get repeat {repeat} of at most {last}",
+                due.len(),
+                points.len()
+            );
+            let tally = self.measure_all(&due);
+            if tally.is_interrupted || tally.failed > 0 {
+                return tally;
+            }
+        }
+        Tally::default()
+    }
+
     fn is_recurring(&self, point: &Point, reasons: &[String]) -> bool {
         reasons.len() > 1
             && reasons.iter().all(|reason| failure::is_same_reason(reason, &reasons[0]))
@@ -100,7 +133,7 @@ impl Runner<'_> {
     }
 
     fn measure(&mut self, point: &Point, repeat: u32, bar: &Bar) -> Result<Value, Stop> {
-        match self.sweep.options.search_max {
+        match self.sweep.options.search_max && !point.settings.contains_key("rate") {
             true => self.search(point, repeat, bar),
             false => self.run(point, repeat, None, bar),
         }
@@ -108,10 +141,13 @@ impl Runner<'_> {
 
     fn search(&mut self, point: &Point, repeat: u32, bar: &Bar) -> Result<Value, Stop> {
         let (unbounded, _) = tolerate_overload(self.run(point, repeat, None, bar))?;
-        let mut search = Search::new(&unbounded["result"], Limits::of(self.sweep.options));
+        let mut search = Search::new(
+            &unbounded["result"],
+            Limits::new(self.sweep.options.p99_max, self.sweep.options.end_to_end_p99_max),
+        );
         while let Some(rate) = search.next() {
             match tolerate_overload(self.run(point, repeat, Some(rate), bar)) {
-                Ok((document, overload)) => search.record_probe(rate, document, overload),
+                Ok((document, overload)) => drop(search.record_probe(rate, document, overload)),
                 Err(Stop::Failed(failure)) => {
                     let document = search.finish().map(Box::new).or(failure.document);
                     return Err(Failure { document, ..failure }.into());
@@ -178,6 +214,12 @@ impl Runner<'_> {
             self.sweep.label(),
         ]);
         options.extend(self.sweep.run_options(point, suffix));
+        options.extend(
+            self.target
+                .client_file()
+                .into_iter()
+                .flat_map(|file| ["--command-config".to_string(), file.display().to_string()]),
+        );
         options.extend(rate.into_iter().flat_map(|rate| ["--rate".to_string(), format!("{rate}/s")]));
         options
             .extend(self.target.pids().iter().flat_map(|pid| ["--server-pid".to_string(), pid.to_string()]));

@@ -8,9 +8,10 @@
 //! A pause can make any rate fail, but nothing makes a broker faster than it is. So one success proves a
 //! rate, while the upper bound must fail twice. If it holds the second time, the search continues above it.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
 
-use super::options::SweepOptions;
 use crate::screen::time;
 use crate::stats::range;
 use crate::stored;
@@ -37,12 +38,9 @@ pub struct Limits {
 }
 
 impl Limits {
-    pub fn of(options: &SweepOptions) -> Self {
-        let micros = |time: std::time::Duration| time.as_micros() as f64;
-        Self {
-            p99_us: options.p99_max.map(micros),
-            end_to_end_p99_us: options.end_to_end_p99_max.map(micros),
-        }
+    pub fn new(p99: Option<Duration>, end_to_end_p99: Option<Duration>) -> Self {
+        let micros = |time: Duration| time.as_micros() as f64;
+        Self { p99_us: p99.map(micros), end_to_end_p99_us: end_to_end_p99.map(micros) }
     }
 
     /// What a run at `rate` failed to meet, in a few words; `None` if it sustained the rate.
@@ -86,6 +84,7 @@ fn readable_rate(config: &Value, produced: f64) -> f64 {
 pub struct Search {
     limits: Limits,
     first_rate: f64,
+    precision: f64,
     /// The highest rate that was sustained, and its result.
     good: f64,
     best: Option<Value>,
@@ -100,9 +99,14 @@ impl Search {
     /// `unbounded` is the result of a run without a rate.
     pub fn new(unbounded: &Value, limits: Limits) -> Self {
         let first_rate = (unbounded["records_per_second"].as_f64().unwrap_or(0.0) * START_FRACTION).max(1.0);
+        Self::from_rate(first_rate, limits, PRECISION)
+    }
+
+    pub fn from_rate(first_rate: f64, limits: Limits, precision: f64) -> Self {
         Self {
             limits,
             first_rate,
+            precision,
             good: 0.0,
             best: None,
             failed: Vec::new(),
@@ -131,14 +135,14 @@ impl Search {
         let middle = ((self.good + bound) / 2.0).floor();
         // The last probe is kept for the confirmation.
         let probes_max = if self.best.is_some() { PROBES_MAX } else { FAILED_PROBES_MAX };
-        match is_open(self.good, bound) && probes + 1 < probes_max {
+        match is_open(self.good, bound, self.precision) && probes + 1 < probes_max {
             true => Some(middle),
             false => (!self.is_bound_confirmed() && probes < PROBES_MAX).then_some(bound),
         }
     }
 
-    /// `overload` is the reason if the run failed because the broker did not keep up.
-    pub fn record_probe(&mut self, rate: f64, document: Value, overload: Option<String>) {
+    /// `overload` is the reason if the run failed because the broker did not keep up. Returns what the probe has failed to meet.
+    pub fn record_probe(&mut self, rate: f64, document: Value, overload: Option<String>) -> Option<String> {
         let limit = self.limits.violated(rate, &document).or(overload);
         let (result, latencies) = (&document["result"], &document["result"]["latencies"]);
         let end_to_end = Some(&latencies["end_to_end"]).filter(|it| it["count"] != 0).map(|it| &it["p99"]);
@@ -154,16 +158,21 @@ impl Search {
             self.failed.push(rate);
             self.refused = Some(document);
         }
+        limit
+    }
+
+    pub fn json(&self) -> Value {
+        json!({
+            "sustained_records_per_second": self.good, "failed_records_per_second": self.bound(),
+            "is_bound_confirmed": self.is_bound_confirmed(), "p99_us_max": self.limits.p99_us,
+            "end_to_end_p99_us_max": self.limits.end_to_end_p99_us, "probes": self.probes,
+        })
     }
 
     /// The result of the highest rate that was sustained, or of the lowest tried if none was, with all probes
     /// in it; `None` before the first probe.
     pub fn finish(self) -> Option<Value> {
-        let search = json!({
-            "sustained_records_per_second": self.good, "failed_records_per_second": self.bound(),
-            "is_bound_confirmed": self.is_bound_confirmed(), "p99_us_max": self.limits.p99_us,
-            "end_to_end_p99_us_max": self.limits.end_to_end_p99_us, "probes": self.probes,
-        });
+        let search = self.json();
         let mut document = self.best.or(self.refused)?;
         document["search"] = search;
         Some(document)
@@ -171,8 +180,8 @@ impl Search {
 }
 
 /// Whether a probe between a sustained rate and a failed one is still needed, and possible.
-fn is_open(good: f64, bound: f64) -> bool {
-    (bound - good) / bound > PRECISION && ((good + bound) / 2.0).floor() > good
+fn is_open(good: f64, bound: f64, precision: f64) -> bool {
+    (bound - good) / bound > precision && ((good + bound) / 2.0).floor() > good
 }
 
 /// Whether a search found a rate, but ran out of probes before it reached its precision.
@@ -181,7 +190,7 @@ fn has_given_up(search: &Value) -> bool {
     // The last probe is not made if the bound is already confirmed.
     search["probes"].as_array().is_some_and(|probes| probes.len() + 1 >= PROBES_MAX)
         && good > 0.0
-        && search["failed_records_per_second"].as_f64().is_none_or(|bound| is_open(good, bound))
+        && search["failed_records_per_second"].as_f64().is_none_or(|bound| is_open(good, bound, PRECISION))
 }
 
 /// The doubts about the rate in a search's result.

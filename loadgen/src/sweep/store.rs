@@ -17,6 +17,7 @@ use super::fingerprint::Fingerprint;
 use super::identity;
 use super::out_file::{self, at};
 use super::scenario::Point;
+use crate::answer::{self, Answer};
 use crate::stored;
 
 pub const PLAN_FILE: &str = "sweep.json";
@@ -51,7 +52,11 @@ impl Store {
         let there = store.read_plan()?;
         store.check_owner(there.as_ref())?;
         let Some(there) = there.filter(|_| !fresh) else { return Ok(store) };
-        let names = differing(&there, &store.plan);
+        let mut names = differing(&there, &store.plan);
+        let is_kept = |old: &Point| points.iter().any(|point| point.id == old.id && is_same(point, old));
+        if planned(&there).is_some_and(|old| old.iter().all(is_kept)) {
+            names.retain(|name| *name != "points");
+        }
         store.is_resumed = names.is_empty();
         if store.has_figures() {
             if !store.is_resumed {
@@ -80,9 +85,34 @@ impl Store {
             self.remove_results()?;
         }
         fs::create_dir_all(&results).map_err(at(&results))?;
+        self.rename_points()?;
         let mut plan = self.plan.clone();
         plan[CLUSTER] = json!(self.cluster.as_ref().or(cluster));
         write(&plan_file, &plan)
+    }
+
+    /// A parameter whose list has grown from one value becomes part of the points' names.
+    fn rename_points(&self) -> Result<(), String> {
+        let (old, new) = (
+            self.read_plan()?.as_ref().and_then(planned).unwrap_or_default(),
+            planned(&self.plan).unwrap_or_default(),
+        );
+        let renamed = BTreeMap::from_iter(
+            new.iter().filter(|point| !old.contains(point)).map(|point| (point.id.as_str(), &point.varied)),
+        );
+        for path in self.results() {
+            if let Some(varied) = point_id(&path).and_then(|id| renamed.get(id))
+                && let Some(mut document) = read(&path)
+            {
+                document["sweep"]["varied"] = json!(varied);
+                write(&path, &document)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub fn answers(&self) -> Result<Vec<Answer>, String> {
+        Ok(answer::answers(&stored::load_all(&self.results())?, |point| Plan::read(&point.origin)).answers)
     }
 
     fn lock(directory: &Path) -> Result<Self, String> {
@@ -196,6 +226,30 @@ impl Drop for Store {
     }
 }
 
+fn planned(plan: &Value) -> Option<Vec<Point>> {
+    serde_json::from_value(plan["points"].clone()).ok()
+}
+
+fn is_same(one: &Point, other: &Point) -> bool {
+    (&one.table, &one.settings) == (&other.table, &other.settings)
+}
+
+/// If `points` include all of the sweep in `directory`, those keep their ids, and so their results.
+pub fn keep_ids(directory: &Path, points: &mut [Point]) {
+    let old = read(&directory.join(PLAN_FILE)).as_ref().and_then(planned).unwrap_or_default();
+    let ids = BTreeMap::from_iter(old.iter().map(|point| ((&point.table, &point.settings), &point.id)));
+    let known = Vec::from_iter(
+        points.iter().map(|point| ids.get(&(&point.table, &point.settings)).map(|id| id.to_string())),
+    );
+    if known.iter().flatten().count() == old.len() {
+        let mut count = old.len();
+        for (point, id) in points.iter_mut().zip(known) {
+            count += usize::from(id.is_none());
+            point.id = id.unwrap_or_else(|| format!("{count:03}"));
+        }
+    }
+}
+
 fn clash(path: &Path) -> String {
     format!("{} was not written by this sweep, or is damaged: move it, or use another --out", path.display())
 }
@@ -219,8 +273,6 @@ pub struct Plan {
 impl Plan {
     /// Reads the plan. It has no points if the results were copied without `sweep.json`.
     pub fn read(directory: &Path) -> Self {
-        let points =
-            || serde_json::from_value(read(&directory.join(PLAN_FILE))?.get_mut("points")?.take()).ok();
         let failure = |marker: PathBuf| {
             Some((
                 point_id(&marker)?.to_string(),
@@ -228,7 +280,7 @@ impl Plan {
             ))
         };
         Self {
-            points: points().unwrap_or_default(),
+            points: read(&directory.join(PLAN_FILE)).as_ref().and_then(planned).unwrap_or_default(),
             failed: files(directory, FAILED).filter_map(failure).collect(),
             confirmations: stored::load(&directory.join(CONFIRMATION)).unwrap_or_default(),
         }

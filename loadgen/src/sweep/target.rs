@@ -2,6 +2,7 @@
 //! a point needs other settings.
 
 use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use super::review::{self, ServerReview};
 use super::scenario::Point;
 use super::space::{self, Space};
 use super::testbed::{self, ControlPlane, Recipe, Testbed};
-use super::{Settings, etcd, out_file, process, scratch};
+use super::{Settings, etcd, out_file, process, scratch, security};
 use crate::access::Access;
 use crate::cli::RunOptions;
 use crate::cluster::Cluster;
@@ -35,6 +36,8 @@ pub enum Target {
 /// The sweep's own brokers.
 pub struct Own {
     recipe: Recipe,
+    /// With `--security-protocol`, the `--command-config` of the runs.
+    client_file: Option<PathBuf>,
     version: String,
     space: Option<Space>,
     started: Option<Started>,
@@ -64,16 +67,33 @@ impl Target {
         space.iter().try_for_each(|space| check_space(sweep, space))?;
         let named = o.server_cpus()?;
         let cpus = if named.is_empty() && o.brokers > 1 { process::allowed_cpus() } else { named };
+        let secured = o
+            .security_protocol
+            .as_deref()
+            .map(|protocol| security::create(protocol, &sweep.out))
+            .transpose()?;
+        let (security_lines, client_file) = secured.unzip();
+        let text = sweep.properties.text() + &security_lines.unwrap_or_default();
         let recipe = Recipe {
+            protocol: o.security_protocol.clone().unwrap_or_else(|| "PLAINTEXT".into()),
+            access: Arc::new(Access::of(client_file.as_deref())?),
             program,
-            config: out_file::private(&sweep.out, "sweep-broker.properties", &sweep.properties.text())?,
+            config: out_file::private(&sweep.out, "sweep-broker.properties", &text)?,
             cpus: testbed::divide_cpus(&cpus, o.brokers as usize),
             control_plane,
             data: sweep.data.clone(),
             out: sweep.out.clone(),
         };
         let (unstartable, unclean_stops) = Default::default();
-        Ok(Self::Own(Box::new(Own { recipe, version, space, started: None, unstartable, unclean_stops })))
+        Ok(Self::Own(Box::new(Own {
+            recipe,
+            client_file,
+            version,
+            space,
+            started: None,
+            unstartable,
+            unclean_stops,
+        })))
     }
 
     /// Reads the fingerprint of a running cluster, which must match from now on; `None` for the sweep's own.
@@ -125,8 +145,15 @@ impl Target {
     }
 
     pub fn connect(&self) -> Cluster<'static> {
-        let access = if let Self::Running { access, .. } = self { access.clone() } else { Arc::default() };
-        Cluster::new(&self.bootstrap(), None, access)
+        let access = match self {
+            Self::Running { access, .. } => access,
+            Self::Own(own) => &own.recipe.access,
+        };
+        Cluster::new(&self.bootstrap(), None, access.clone())
+    }
+
+    pub fn client_file(&self) -> Option<&Path> {
+        if let Self::Own(own) = self { own.client_file.as_deref() } else { None }
     }
 
     /// What the sweep's own brokers said about their settings when they started.
@@ -187,6 +214,7 @@ impl Target {
             "command": testbed.first().0.command, "commands": testbed.commands(), "brokers": own.recipe.cpus.len(),
             "settings": settings, "effective_settings": review.effective, "cpus": sweep.options.server_cpus,
             "version": own.version, "disk": Disk::of(&own.recipe.data),
+            "shares_cores": sweep.shares_cores,
             "file_settings": sweep.properties.settings, "withheld_keys": sweep.server_file.withheld,
         })
     }

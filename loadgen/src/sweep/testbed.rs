@@ -17,6 +17,7 @@ use super::port::Port;
 use super::process::{Launch, POLL, Process};
 use super::scratch::Scratch;
 use super::{Settings, etcd, out_file};
+use crate::access::Access;
 use crate::cluster::Cluster;
 use crate::interrupts::Interrupts;
 
@@ -30,6 +31,9 @@ pub struct Recipe {
     pub program: PathBuf,
     /// The derived properties file.
     pub config: PathBuf,
+    /// The listeners' security protocol, and the clients' side of it.
+    pub protocol: String,
+    pub access: Arc<Access>,
     /// The CPUs of each broker; empty for all.
     pub cpus: Vec<Vec<usize>>,
     pub control_plane: ControlPlane,
@@ -54,12 +58,18 @@ pub struct Testbed {
     brokers: Vec<(Process, Port)>,
     etcd: Option<(Process, etcd::Ports)>,
     directory: Scratch,
+    pub access: Arc<Access>,
 }
 
 impl Testbed {
     /// Starts the brokers with `settings`, and waits until each of them knows all others.
     pub fn start(recipe: &Recipe, settings: &Settings, interrupts: &Interrupts) -> Result<Self, Stop> {
-        let mut this = Self { brokers: Vec::new(), etcd: None, directory: Scratch::create(&recipe.data)? };
+        let mut this = Self {
+            brokers: Vec::new(),
+            etcd: None,
+            directory: Scratch::create(&recipe.data)?,
+            access: recipe.access.clone(),
+        };
         let mut settings = settings.clone();
         match &recipe.control_plane {
             ControlPlane::Standalone => {}
@@ -118,7 +128,7 @@ impl Testbed {
         let (port, is_cluster) = (Port::reserve()?, recipe.cpus.len() > 1);
         let data = self.directory.path().join(format!("broker-{id}"));
         settings.insert("broker.id".into(), id.to_string());
-        settings.insert("listeners".into(), format!("PLAINTEXT://{}", port.address));
+        settings.insert("listeners".into(), format!("{}://{}", recipe.protocol, port.address));
         settings.insert("log.dirs".into(), data.display().to_string());
         let mut command = vec![recipe.program.display().to_string(), recipe.config.display().to_string()];
         command.extend(settings.iter().flat_map(|(k, v)| ["--override".to_string(), format!("{k}={v}")]));
@@ -167,7 +177,7 @@ impl Testbed {
     fn has_joined(&self, id: usize) -> Result<bool, String> {
         let own: BTreeSet<String> = self.addresses().collect();
         let address = self.brokers[id].1.address.to_string();
-        let mut cluster = Cluster::new(&address, None, Arc::default()).with_timeout(RESPONSE_TIMEOUT);
+        let mut cluster = Cluster::new(&address, None, self.access.clone()).with_timeout(RESPONSE_TIMEOUT);
         let Ok(metadata) = cluster.metadata(&[]) else { return Ok(false) };
         let listed: BTreeSet<String> =
             metadata.brokers.iter().map(|b| format!("{}:{}", b.host, b.port)).collect();

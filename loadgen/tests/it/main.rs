@@ -3,6 +3,7 @@
 // A test may panic; the lint's exception for tests does not reach functions that tests call.
 #![allow(clippy::unwrap_used)]
 
+mod application;
 mod driver;
 mod failover;
 mod keyed;

@@ -69,12 +69,29 @@ fn a_sweep_that_is_interrupted_and_resumed_has_the_same_points_as_one_that_was_n
     assert!(command(&broker, &parts, "").status().unwrap().success());
     assert_eq!(results(&parts), expected);
     assert_eq!(kept.keys().map(stamp).collect::<Vec<_>>(), before, "what was measured is not measured again");
-    // More repeats extend the stored sweep, while different points are refused.
+    // More repeats and longer lists extend the stored sweep, while different points are refused.
     assert!(command(&broker, &parts, "--repeats 3").status().unwrap().success());
     assert_eq!(results(&parts).len(), 12);
     assert_eq!(
         command(&broker, &parts, "--acks 0,1").stderr(Stdio::null()).status().unwrap().code(),
         Some(2)
+    );
+}
+
+#[test]
+fn a_longer_list_measures_only_its_new_values() {
+    let (broker, out) = (sink(), tempfile::tempdir().unwrap());
+    let finished = |name: &String| {
+        serde_json::from_slice::<Value>(&fs::read(out.path().join("results").join(name)).unwrap()).unwrap()["finished_unix_seconds"].take()
+    };
+    assert!(command(&broker, out.path(), "--repeats 1 --acks all").status().unwrap().success());
+    let before = Vec::from_iter(results(out.path()).into_keys().map(|name| (finished(&name), name)));
+    assert!(command(&broker, out.path(), "--repeats 1 --acks 1,all").status().unwrap().success());
+    let after = results(out.path());
+    assert_eq!((before.len(), after.len()), (4, 8));
+    assert!(
+        before.iter().all(|(time, name)| finished(name) == *time && after[name]["varied"]["acks"] == "all"),
+        "{after:?}"
     );
 }
 

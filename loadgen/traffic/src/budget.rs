@@ -12,7 +12,7 @@ use std::time::Duration;
 use crate::cluster::{Cluster, ClusterError};
 use crate::units::decimal_size;
 use crate::wire;
-use crate::wire::log_dirs::{self, LogDir};
+use crate::wire::log_dirs::LogDir;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -126,24 +126,15 @@ impl Watcher {
     fn update(&mut self) -> Result<bool, ClusterError> {
         let written = self.budget.written.load(Ordering::Relaxed);
         let (mut rooms, mut outcome) = (Vec::new(), Ok(false));
-        for broker in self.cluster.metadata(&[])?.brokers {
-            let dirs =
-                self.cluster.resolve(&format!("{}:{}", broker.host, broker.port)).and_then(|addresses| {
-                    self.cluster.call(
-                        addresses[0],
-                        wire::DESCRIBE_LOG_DIRS,
-                        log_dirs::request,
-                        log_dirs::response,
-                    )
-                });
-            let dirs = dirs.unwrap_or_else(|error| {
+        for (broker, address) in self.cluster.running_brokers()? {
+            let dirs = self.cluster.log_dirs(address).unwrap_or_else(|error| {
                 outcome = Err(error);
                 Vec::new()
             });
             for dir in dirs {
-                let kept = self.reserves.entry((broker.node, dir.path.clone()));
+                let kept = self.reserves.entry((broker, dir.path.clone()));
                 let kept = *kept.or_insert(reserve(dir.total_bytes, dir.free_bytes));
-                rooms.push((dir.free_bytes.saturating_sub(kept), broker.node, dir));
+                rooms.push((dir.free_bytes.saturating_sub(kept), broker, dir));
             }
         }
         let Some((room, broker, dir)) = rooms.into_iter().min_by_key(|(room, ..)| *room) else {

@@ -1,6 +1,7 @@
 //! Blocking control connection: versions, metadata, topic creation, offsets. Never used on a
 //! worker's thread.
 
+mod brokers;
 mod topics;
 
 use std::collections::{BTreeMap, HashMap, HashSet};

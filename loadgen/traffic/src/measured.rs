@@ -45,6 +45,8 @@ pub struct Measured {
     pub worker_busy: Vec<f64>,
     /// The fraction of time that each worker thread was runnable but waited for a CPU.
     pub worker_starved: Vec<f64>,
+    /// With `--processing-time`, the fraction of the time in which the busiest consumer was processing.
+    pub consumer_busy: Option<f64>,
     /// The load generator's I/O driver, not the broker's.
     pub driver: Driver,
     pub pauses: Pauses,
@@ -155,6 +157,7 @@ impl Measured {
             core_busy: Vec::new(),
             worker_busy: Vec::new(),
             worker_starved: Vec::new(),
+            consumer_busy: None,
             driver,
             pauses: Pauses::default(),
             interrupted: false,
@@ -264,6 +267,7 @@ impl Measured {
             out.server_cpu_ns = out.server_cpu_ns.zip(m.server_cpu_ns).map(|(a, b)| a + b);
             out.server_resident_bytes = out.server_resident_bytes.max(m.server_resident_bytes);
             out.server_resident_bytes_peak = out.server_resident_bytes_peak.max(m.server_resident_bytes_peak);
+            out.consumer_busy = out.consumer_busy.zip(m.consumer_busy).map(|(a, b)| a.max(b));
             out.finished = m.finished;
             out.pauses.0.extend_from_slice(&m.pauses.0);
             out.catch_ups.extend_from_slice(&m.catch_ups);

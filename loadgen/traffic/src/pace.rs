@@ -11,15 +11,67 @@ use std::time::Duration;
 
 use crate::clock::Clock;
 use crate::driver::{Driver, Timer};
+use crate::units;
 
 /// How long before the due time a wait turns from sleeping to spinning.
 const SPIN_NS: u64 = 40_000;
+
+/// Each period of the window begins with a burst. The mean rate stays as it is.
+#[derive(Debug, Clone, Copy, PartialEq, serde::Serialize)]
+pub struct Burst {
+    /// The rate of a burst over the rate between two.
+    pub factor: f64,
+    pub length_ns: u64,
+    pub period_ns: u64,
+}
+
+impl std::str::FromStr for Burst {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let parse = |(factor, times): (&str, &str)| {
+            let nanoseconds = |time| u64::try_from(units::duration(time).ok()?.as_nanos()).ok();
+            let (length, period) = times.split_once('/')?;
+            Some(Self {
+                factor: factor.parse().ok()?,
+                length_ns: nanoseconds(length)?,
+                period_ns: nanoseconds(period)?,
+            })
+        };
+        let is_valid =
+            |it: &Self| it.factor > 1.0 && it.factor <= 1000.0 && (1..it.period_ns).contains(&it.length_ns);
+        text.split_once("x:").and_then(parse).filter(is_valid).ok_or_else(|| {
+            "write a factor above 1 and up to 1000, a length and a longer period, such as 5x:2s/10s".into()
+        })
+    }
+}
+
+impl Burst {
+    /// The time that a burst's records would take at the mean rate.
+    fn spread_ns(self) -> f64 {
+        let (heavy, light) = (self.factor * self.length_ns as f64, (self.period_ns - self.length_ns) as f64);
+        self.period_ns as f64 * heavy / (heavy + light)
+    }
+
+    /// Maps each period onto itself, in two straight pieces that meet where `from` becomes `to`.
+    fn map(self, ns: u64, from: f64, to: f64) -> u64 {
+        let (phase, period) = ((ns % self.period_ns) as f64, self.period_ns as f64);
+        let mapped = if phase < from {
+            phase * to / from
+        } else {
+            to + (phase - from) * (period - to) / (period - from)
+        };
+        ns - ns % self.period_ns + mapped as u64
+    }
+}
 
 /// Due time of each record of one producer.
 #[derive(Debug, Clone, Copy)]
 pub struct Schedule {
     start_ns: u64,
     interval_ns: f64,
+    /// With the start of the first period.
+    burst: Option<(Burst, u64)>,
 }
 
 impl Schedule {
@@ -27,20 +79,41 @@ impl Schedule {
     pub fn new(start_ns: u64, records_per_second: f64, share: usize, of: usize) -> Self {
         let interval_ns = 1e9 / records_per_second;
         let offset = interval_ns * share as f64 / of as f64;
-        Self { start_ns: start_ns + offset as u64, interval_ns }
+        Self { start_ns: start_ns + offset as u64, interval_ns, burst: None }
     }
 
+    pub fn with_bursts(self, burst: Option<Burst>, first_ns: u64) -> Self {
+        Self { burst: burst.map(|burst| (burst, first_ns)), ..self }
+    }
+
+    #[inline]
     pub fn at(&self, record: u64) -> u64 {
-        self.start_ns + (record as f64 * self.interval_ns) as u64
+        let even_ns = self.start_ns + (record as f64 * self.interval_ns) as u64;
+        match self.burst {
+            Some((burst, first_ns)) if even_ns > first_ns => {
+                first_ns + burst.map(even_ns - first_ns, burst.spread_ns(), burst.length_ns as f64)
+            }
+            _ => even_ns,
+        }
     }
 
-    pub fn interval_ns(&self) -> f64 {
-        self.interval_ns
+    /// The mean time between `count` records from `first` on.
+    pub fn interval_ns(&self, first: u64, count: u64) -> f64 {
+        match self.burst {
+            Some(_) if count > 1 => (self.at(first + count - 1) - self.at(first)) as f64 / (count - 1) as f64,
+            _ => self.interval_ns,
+        }
     }
 
     /// Number of records due at or before `now`.
     pub fn due(&self, now: u64) -> u64 {
-        let Some(elapsed) = now.checked_sub(self.start_ns) else { return 0 };
+        let even_ns = match self.burst {
+            Some((burst, first_ns)) if now > first_ns => {
+                first_ns + burst.map(now - first_ns, burst.length_ns as f64, burst.spread_ns())
+            }
+            _ => now,
+        };
+        let elapsed = even_ns.saturating_sub(self.start_ns);
         let mut n = (elapsed as f64 / self.interval_ns) as u64;
         while self.at(n) <= now {
             n += 1;
@@ -85,6 +158,25 @@ impl Alarm {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_burst_has_its_factor_and_keeps_the_mean_rate() {
+        const S: u64 = 1_000_000_000;
+        let schedule = Schedule::new(0, 1800.0, 0, 1).with_bursts(Some("5x:2s/10s".parse().unwrap()), S);
+        let counts = [(0, 1), (1, 2), (2, 3), (3, 4), (10, 11), (11, 12)]
+            .map(|(from, to)| schedule.due(to * S) - schedule.due(from * S));
+        assert!(
+            counts
+                .iter()
+                .zip([1800, 5000, 5000, 1000, 1000, 5000])
+                .all(|(count, wanted)| count.abs_diff(wanted) <= 1),
+            "{counts:?}"
+        );
+        assert!((0..40_000).all(|record| schedule.due(schedule.at(record)) == record + 1));
+        for bad in ["5x", "1x:1s/2s", "5x:2s/2s", "5x:0/2s", "nanx:1s/2s", "5:1s/2s"] {
+            assert!(bad.parse::<Burst>().is_err(), "{bad}");
+        }
+    }
 
     #[test]
     fn due_counts_the_records_scheduled_up_to_now() {

@@ -11,11 +11,13 @@ use crate::catch_up::Lagging;
 use crate::clock::Clock;
 use crate::cluster::Placed;
 use crate::compress::Codec;
+use crate::consumer::Processors;
 use crate::consumer::group::ConsumerGroup;
 use crate::consumer::share_group::ShareGroup;
 use crate::driver::Driver;
 use crate::leaders::Leaders;
 use crate::ledger::LedgerWriter;
+use crate::pace::Burst;
 use crate::payload::Source;
 use crate::producer::Transactional;
 use crate::units::Rate;
@@ -50,6 +52,30 @@ pub struct Keyed {
     /// Left out if it is unset, so that `compare` pairs the result with those of earlier versions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub buffer_records: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hot_keys: Option<HotKeys>,
+}
+
+/// A few keys that get a large share of the records.
+#[derive(Debug, Clone, Copy, serde::Serialize)]
+pub struct HotKeys {
+    pub keys: u64,
+    pub percent: u64,
+}
+
+impl std::str::FromStr for HotKeys {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let parse = |(keys, share): (&str, &str)| {
+            Some(Self { keys: keys.parse().ok()?, percent: share.strip_suffix('%')?.parse().ok()? })
+        };
+        let hot = text
+            .split_once(':')
+            .and_then(parse)
+            .filter(|hot| hot.keys > 0 && (1..=100).contains(&hot.percent));
+        hot.ok_or_else(|| "write a number of keys and their share of the records, such as 2:30%".into())
+    }
 }
 
 /// The workload options; sizes are in bytes.
@@ -75,6 +101,7 @@ pub struct Traffic {
     /// See [`fill_value`](crate::payload::fill_value).
     pub compressible_percent: Option<u8>,
     pub rate: Rate,
+    pub burst: Option<Burst>,
     pub warmup: Duration,
     pub duration: Duration,
     pub goal: Goal,
@@ -82,6 +109,9 @@ pub struct Traffic {
     pub drain: Duration,
     pub from: From,
     pub replay: bool,
+    pub processing_time: Duration,
+    pub fetch_min_bytes: i32,
+    pub fetch_max_wait_ms: i32,
     pub fetch_max_bytes: i32,
     pub partition_fetch_bytes: i32,
     /// Whether records carry an identity and a checksum, and acknowledgements are kept for verification.
@@ -236,6 +266,7 @@ pub struct Plan {
     pub targets: OnceLock<Vec<i64>>,
     /// Empty unless the goal is to catch up.
     pub lagging: Lagging,
+    pub processors: Processors,
     pub ledger: Option<LedgerWriter>,
     pub budget: Arc<Budget>,
     pub failed: AtomicBool,

@@ -36,6 +36,8 @@ pub struct ProducerJob {
 #[derive(Debug, Clone)]
 pub struct ConsumerJob {
     pub group: usize,
+    /// Its number in the group.
+    pub member: usize,
     pub partitions: Vec<u32>,
 }
 
@@ -187,9 +189,10 @@ async fn open_all(plan: &Arc<Plan>, number: usize, jobs: &Jobs, cells: &Cells) -
         };
         lanes.producers.push((writer, route));
     }
-    let share = |group: usize, partitions| Share {
+    let share = |group: usize, member: usize, partitions| Share {
         plan: plan.clone(),
         partitions,
+        consumer: group * plan.traffic.consumers + member,
         worker: number,
         stats: cells.stats.clone(),
         seen: cells.seen[group].clone(),
@@ -197,14 +200,14 @@ async fn open_all(plan: &Arc<Plan>, number: usize, jobs: &Jobs, cells: &Cells) -
     };
     for &number in &jobs.members {
         let (group, member) = (number / plan.traffic.consumers, number % plan.traffic.consumers);
-        let share = share(group, Vec::new());
+        let share = share(group, member, Vec::new());
         lanes.readers.push(match &plan.share_group {
             Some(share_group) => Reader::ShareMember(Member::new(share, share_group.clone(), member)),
             None => Reader::GroupMember(share, plan.consumer_groups[group].clone(), member),
         });
     }
     for job in &jobs.consumers {
-        let consumer = Consumer::new(share(job.group, job.partitions.clone()));
+        let consumer = Consumer::new(share(job.group, job.member, job.partitions.clone()));
         let route = consumer.connect().await?;
         lanes.readers.push(Reader::Assigned(Box::new(consumer), route));
     }

@@ -10,6 +10,9 @@ pub fn run(bytes: &[u8]) {
     for delimiter in [None, first_byte] {
         if let Ok(file) = PayloadFile::split(bytes.to_vec(), delimiter.as_ref()) {
             assert!(file.sizes().zip(0..).all(|(size, number)| size > 0 && file.value(number).len() == size));
+            if let Ok(keyed) = file.with_keys(b"\t") {
+                assert!(keyed.key(0).is_some_and(|key| !key.contains(&b'\t')) && !keyed.value(0).is_empty());
+            }
         }
     }
 }

@@ -80,7 +80,7 @@ fn settings_that_gain_only_together_are_both_pasted() {
         ("partitions=8 shards=1", 100.0),
         ("partitions=8 shards=2", 200.0),
     ]));
-    assert!(pasted(&found).starts_with("num.shards=2|# Defaults for topics|num.partitions=8"), "{found:?}");
+    assert!(pasted(&found).starts_with("num.shards=2 / --partitions 8"), "{found:?}");
 }
 
 #[test]

@@ -73,6 +73,12 @@ impl Values {
         self.uniform_bytes.unwrap_or_else(|| self.source.bytes(self.first + number))
     }
 
+    /// The key of record `number`, if the payload file has keys.
+    #[inline]
+    pub fn key(&self, number: u64) -> Option<&[u8]> {
+        if let Source::File(file) = &self.source { file.key(self.first + number) } else { None }
+    }
+
     /// The total size of the values of these records.
     pub fn total_bytes(&self, numbers: impl ExactSizeIterator<Item = u64>) -> u64 {
         match self.uniform_bytes {
@@ -132,9 +138,9 @@ fn varint_bytes(value: u64) -> usize {
     (value << 1 | 1).ilog2() as usize / 7 + 1
 }
 
-/// The size of a key of under 64 bytes, the value and the header count, with their length prefixes.
+/// The size of the key, the value and the header count, with their length prefixes.
 pub fn fields_bytes(key_bytes: usize, value_bytes: usize) -> usize {
-    1 + key_bytes + varint_bytes(value_bytes as u64) + value_bytes + 1
+    varint_bytes(key_bytes as u64) + key_bytes + varint_bytes(value_bytes as u64) + value_bytes + 1
 }
 
 fn body_bytes(index: usize, delta_ms: u64, fields_bytes: usize) -> usize {

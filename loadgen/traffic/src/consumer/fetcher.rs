@@ -20,8 +20,6 @@ use crate::wire::request::{self, FetchHead};
 use crate::wire::response::{self, Fetched};
 use crate::wire::{WireError, error};
 
-/// The `max_wait_ms` of a fetch. It also bounds how long a consumer takes to notice the end of the run.
-const MAX_WAIT_MS: i32 = 100;
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// The aborted transactions of one response, which the consumer must filter out.
@@ -112,8 +110,10 @@ impl<'a> Fetcher<'a> {
 
     /// Fetches until the consumer is finished or the route is broken.
     pub async fn run(&mut self, connection: &Connection, router: &Router, window: &Window) {
-        let mut frames = connection.frames();
+        let (mut frames, mut earlier_done_ns) = (connection.frames(), 0);
         while !self.route.is_broken() && !self.share.is_finished(window, router, self.offsets()) {
+            // Like Java's consumer, it fetches while the application works on the last response, but no further ahead.
+            self.share.sleep_until(std::mem::replace(&mut earlier_done_ns, self.share.idle_at())).await;
             let since_ns = self.share.plan.clock.now();
             self.requested_ns.set(Some(since_ns));
             let outcome = self.fetch(connection, &mut frames, window).await;
@@ -158,7 +158,8 @@ impl<'a> Fetcher<'a> {
         let topics: Vec<_> =
             by_topic.into_iter().map(|(t, p)| (self.share.plan.topics[t].as_str(), p)).collect();
         let head = FetchHead {
-            max_wait_ms: MAX_WAIT_MS,
+            max_wait_ms: self.share.plan.traffic.fetch_max_wait_ms,
+            min_bytes: self.share.plan.traffic.fetch_min_bytes,
             max_bytes: self.share.plan.traffic.fetch_max_bytes,
             partition_max_bytes: self.share.plan.traffic.partition_fetch_bytes,
             session_id: self.session_id,

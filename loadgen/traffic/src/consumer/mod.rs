@@ -4,6 +4,7 @@
 
 mod fetcher;
 pub mod group;
+mod processing;
 mod records;
 pub mod share_group;
 
@@ -12,6 +13,7 @@ use std::collections::HashMap;
 use std::io;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use futures_util::future::join_all;
 
@@ -21,6 +23,7 @@ use crate::route::{Cause, Disruption, Route, Router};
 use crate::stats::Stats;
 use fetcher::Fetcher;
 use group::Lease;
+pub use processing::Processors;
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
@@ -31,6 +34,8 @@ pub struct Share {
     pub plan: Arc<Plan>,
     /// Indices into [`Plan::placed`], all led by one broker at the start.
     pub partitions: Vec<u32>,
+    /// The number of the consumer among those of all groups.
+    pub consumer: usize,
     pub worker: usize,
     pub stats: Rc<RefCell<Stats>>,
     pub seen: Rc<RefCell<Seen>>,
@@ -46,7 +51,28 @@ impl Share {
     /// The share of a group member for one assignment.
     fn with(&self, partitions: Vec<u32>, lease: Lease) -> Self {
         let (plan, stats, seen) = (self.plan.clone(), self.stats.clone(), self.seen.clone());
-        Self { plan, partitions, worker: self.worker, stats, seen, lease: Some(lease) }
+        Self {
+            plan,
+            partitions,
+            consumer: self.consumer,
+            worker: self.worker,
+            stats,
+            seen,
+            lease: Some(lease),
+        }
+    }
+
+    /// When this consumer will have processed what it has received.
+    fn idle_at(&self) -> u64 {
+        self.plan.processors.idle_at(self.consumer)
+    }
+
+    async fn sleep_until(&self, ns: u64) {
+        if ns > 0
+            && let Some(left @ 1..) = ns.checked_sub(self.plan.clock.now())
+        {
+            tokio::time::sleep(Duration::from_nanos(left)).await;
+        }
     }
 
     fn is_revoked(&self) -> bool {

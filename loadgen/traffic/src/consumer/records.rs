@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use super::Share;
+use super::processing::Completion;
 use crate::log_reader::{BatchError, BatchView, Checks};
 use crate::payload::{self, PayloadError};
 use crate::plan::Window;
@@ -29,7 +30,9 @@ impl Share {
         stats.consumed_records += count;
         stats.consumed_bytes += bytes;
         if window.contains(now) {
-            stats.window_consumed_records += count;
+            // Records that take time count when they are processed.
+            stats.window_consumed_records +=
+                if self.plan.traffic.processing_time.is_zero() { count } else { 0 };
             stats.window_consumed_bytes += bytes;
         }
     }
@@ -58,9 +61,14 @@ impl Share {
         if self.plan.traffic.producers == 0 {
             self.sample_sizes(batch);
         }
+        let done = self.plan.processors.queue(self.consumer, wanted.end - wanted.start, now, window);
+        if !done.is_instant() {
+            self.stats.borrow_mut().window_consumed_records +=
+                done.count_in(window, wanted.end - wanted.start);
+        }
         if self.plan.traffic.verifiable {
-            self.verify_records(index, batch, &wanted, now, window);
-        } else if let Err(e) = self.time(batch, &wanted, now, window) {
+            self.verify_records(index, batch, &wanted, done, window);
+        } else if let Err(e) = self.time(batch, &wanted, done, window) {
             self.corrupt(&e);
         }
         wanted.end - wanted.start
@@ -87,7 +95,7 @@ impl Share {
         &self,
         batch: &BatchView<'_>,
         wanted: &Range<u64>,
-        now: u64,
+        done: Completion,
         window: &Window,
     ) -> Result<(), BatchError> {
         let records = batch.unpack()?;
@@ -98,9 +106,9 @@ impl Share {
             return Ok(());
         }
         if timed.is_per_record {
-            for record in records.iter().take(wanted.end as usize).skip(wanted.start as usize) {
+            for (record, i) in records.iter().take(wanted.end as usize).skip(wanted.start as usize).zip(0..) {
                 if let Some(timed) = record?.timed() {
-                    self.time_record(timed.first_unix_us, now, window);
+                    self.time_record(timed.first_unix_us, done.of(i), window);
                 }
             }
             return Ok(());
@@ -108,9 +116,9 @@ impl Share {
         let start = self.plan.clock.from_unix_us(timed.first_unix_us);
         let mut stats = self.stats.borrow_mut();
         let live = &self.progress().end_to_end;
-        if timed.step_ns == 0 {
+        if timed.step_ns == 0 && done.is_instant() {
             if start >= 0 && window.contains(start as u64) {
-                let count = wanted.end - wanted.start;
+                let (count, now) = (wanted.end - wanted.start, done.of(0));
                 stats.end_to_end.record(now.saturating_sub(start as u64), count);
                 live.add(now.saturating_sub(start as u64), count);
             }
@@ -118,6 +126,7 @@ impl Share {
         }
         for i in wanted.clone() {
             let intended = start.saturating_add((u64::from(timed.step_ns) * i) as i64);
+            let now = done.of(i - wanted.start);
             if intended >= 0 && window.contains(intended as u64) {
                 stats.end_to_end.record(now.saturating_sub(intended as u64), 1);
                 live.add(now.saturating_sub(intended as u64), 1);
@@ -132,7 +141,7 @@ impl Share {
         index: u32,
         batch: &BatchView<'_>,
         wanted: &Range<u64>,
-        now: u64,
+        done: Completion,
         window: &Window,
     ) {
         let mut seen = self.seen.borrow_mut();
@@ -164,7 +173,7 @@ impl Share {
                 Ok(Ok(p)) => {
                     seen.note(&p, index, offset);
                     if self.plan.can_time(p.run) {
-                        self.time_record(p.unix_us, now, window);
+                        self.time_record(p.unix_us, done.of(i as u64 - wanted.start), window);
                     }
                 }
                 Ok(Err(PayloadError::Foreign)) => seen.foreign += 1,

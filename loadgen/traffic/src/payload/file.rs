@@ -37,10 +37,16 @@ pub struct PayloadFile {
     bytes: Vec<u8>,
     /// Never empty, and neither is any of them.
     values: Vec<Range<u32>>,
+    /// One for each value, or none.
+    keys: Vec<Range<u32>>,
 }
 
 impl PayloadFile {
-    pub fn read(path: &Path, delimiter: Option<&Delimiter>) -> Result<Self, String> {
+    pub fn read(
+        path: &Path,
+        delimiter: Option<&Delimiter>,
+        key_separator: Option<&Delimiter>,
+    ) -> Result<Self, String> {
         let too_large = "is larger than 1 GiB; use a part of it";
         let read = || {
             let (file, mut bytes) = (File::open(path).map_err(|e| e.to_string())?, Vec::new());
@@ -55,7 +61,10 @@ impl PayloadFile {
                 Self::split(bytes, delimiter)
             }
         };
-        read().map_err(|e| format!("--payload-file {}: {e}", path.display()))
+        let keyed = |file: Self| {
+            if let Some(Delimiter::Bytes(mark)) = key_separator { file.with_keys(mark) } else { Ok(file) }
+        };
+        read().and_then(keyed).map_err(|e| format!("--payload-file {}: {e}", path.display()))
     }
 
     /// Without a `delimiter`, the file is text with a value on each line. Empty values are skipped.
@@ -72,8 +81,34 @@ impl PayloadFile {
         match values.iter().position(|value| value.len() as u64 > VALUE_BYTES_MAX) {
             Some(at) => Err(format!("value {} is larger than 100 MiB; check --payload-delimiter", at + 1)),
             None if values.is_empty() => Err("contains no values".into()),
-            None => Ok(Self { bytes, values }),
+            None => Ok(Self { bytes, values, keys: Vec::new() }),
         }
+    }
+
+    /// Takes what each value has before its first `separator` as its key.
+    pub fn with_keys(mut self, separator: &[u8]) -> Result<Self, String> {
+        for (number, value) in (1..).zip(&mut self.values) {
+            let text = &self.bytes[value.start as usize..value.end as usize];
+            let at = text.windows(separator.len()).position(|part| part == separator);
+            let Some(at) = at.filter(|at| at + separator.len() < text.len()) else {
+                return Err(format!(
+                    "record {number} is not a key, --key-separator and a value; correct or remove it"
+                ));
+            };
+            self.keys.push(value.start..value.start + at as u32);
+            value.start += (at + separator.len()) as u32;
+        }
+        Ok(self)
+    }
+
+    /// The key of [`value`](Self::value) `number`, if the file has keys.
+    pub fn key(&self, number: u64) -> Option<&[u8]> {
+        let range = &self.keys[number.checked_rem(self.keys.len() as u64)? as usize];
+        Some(&self.bytes[range.start as usize..range.end as usize])
+    }
+
+    pub fn key_bytes_max(&self) -> usize {
+        self.keys.iter().map(Range::len).max().unwrap_or(0)
     }
 
     /// The values repeat endlessly.
@@ -84,7 +119,8 @@ impl PayloadFile {
 
     /// Identifies the values, wherever their file is and however it separates them.
     pub fn checksum(&self) -> String {
-        let values = (0..self.values.len() as u64).map(|number| self.value(number));
+        let values = (0..self.values.len() as u64)
+            .flat_map(|number| self.key(number).into_iter().chain([self.value(number)]));
         let crc =
             values.fold(0, |crc, value| crc32c::crc32c_append(crc32c::crc32c_append(crc, value), b"\n"));
         format!("{} values, CRC-32C {crc:08x}", self.values.len())

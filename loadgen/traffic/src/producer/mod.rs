@@ -86,7 +86,9 @@ impl Assignment {
         let rate = self.plan.traffic.rate.records_per_second(self.plan.traffic.record_bytes)?;
         let share =
             self.partitions.len() as f64 / (self.plan.placed.len() * self.plan.traffic.producers) as f64;
-        Some(Schedule::new(window.traffic_start_ns, rate * share, self.number as usize, self.of as usize))
+        let even =
+            Schedule::new(window.traffic_start_ns, rate * share, self.number as usize, self.of as usize);
+        Some(even.with_bursts(self.plan.traffic.burst, window.start_ns))
     }
 
     fn router(&self, partitions: &[u32]) -> Router {
@@ -462,7 +464,9 @@ impl Producer {
         let plan = &self.assignment.plan;
         let unix_us = plan.clock.unix_us(batch.intended_ns);
         let schedule = self.flight.schedule.get();
-        let step_ns = schedule.map_or(0, |s| s.interval_ns().min(f64::from(u32::MAX)) as u32);
+        let step_ns = schedule.map_or(0, |s| {
+            s.interval_ns(batch.first_record, batch.count.into()).min(f64::from(u32::MAX)) as u32
+        });
         Stamp {
             count: batch.count,
             is_transactional: self.transactions.is_some(),

@@ -157,13 +157,19 @@ impl<'a> Decoder<'a> {
 
     /// Skips tagged fields.
     pub fn tags(&mut self) -> Result<(), WireError> {
+        self.tagged(u64::MAX).map(drop)
+    }
+
+    /// Skips tagged fields, and returns the one with this tag.
+    pub fn tagged(&mut self, wanted: u64) -> Result<Option<&'a [u8]>, WireError> {
         const FIELD: &str = "tagged fields";
+        let mut found = None;
         for _ in 0..self.unsigned_varint(FIELD)? {
-            self.unsigned_varint(FIELD)?;
-            let size = self.unsigned_varint(FIELD)?;
-            self.take(self.bounded(size, FIELD)?, FIELD)?;
+            let (tag, size) = (self.unsigned_varint(FIELD)?, self.unsigned_varint(FIELD)?);
+            let value = self.take(self.bounded(size, FIELD)?, FIELD)?;
+            found = found.or((tag == wanted).then_some(value));
         }
-        Ok(())
+        Ok(found)
     }
 }
 

@@ -101,7 +101,10 @@ impl Encoder {
     }
 
     pub fn compact_count(&mut self, n: usize) {
-        let mut rest = n + 1;
+        self.unsigned_varint(n + 1);
+    }
+
+    fn unsigned_varint(&mut self, mut rest: usize) {
         while rest >= 0x80 {
             self.bytes.push(rest as u8 | 0x80);
             rest >>= 7;
@@ -126,6 +129,12 @@ impl Encoder {
             write(self, one);
             self.no_tags();
         }
+    }
+
+    pub fn finish_with_tag(mut self, tag: usize, value: &[u8]) -> Vec<u8> {
+        [1, tag, value.len()].into_iter().for_each(|number| self.unsigned_varint(number));
+        self.bytes.extend_from_slice(value);
+        self.finish()
     }
 
     pub fn finish_flexible(mut self) -> Vec<u8> {

@@ -12,6 +12,7 @@ pub mod log_dirs;
 pub mod request;
 pub mod response;
 pub mod share;
+pub mod usage;
 
 /// A decoding error, with the field in which it occurred.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
@@ -41,6 +42,7 @@ pub const CREATE_TOPICS: Api = Api { name: "CreateTopics", key: 19, version: 4 }
 pub const DELETE_TOPICS: Api = Api { name: "DeleteTopics", key: 20, version: 3 };
 pub const DESCRIBE_CONFIGS: Api = Api { name: "DescribeConfigs", key: 32, version: 3 };
 pub const DESCRIBE_LOG_DIRS: Api = Api { name: "DescribeLogDirs", key: 35, version: 4 };
+pub const DESCRIBE_CLUSTER: Api = Api { name: "DescribeCluster", key: 60, version: 0 };
 pub const FIND_COORDINATOR: Api = Api { name: "FindCoordinator", key: 10, version: 2 };
 pub const ADD_PARTITIONS_TO_TXN: Api = Api { name: "AddPartitionsToTxn", key: 24, version: 0 };
 pub const END_TXN: Api = Api { name: "EndTxn", key: 26, version: 1 };

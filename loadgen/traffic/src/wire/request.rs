@@ -219,6 +219,7 @@ pub fn produce(correlation: i32, acks: i16, timeout_ms: i32, batches: &[Partitio
 #[derive(Debug, Clone, Copy)]
 pub struct FetchHead {
     pub max_wait_ms: i32,
+    pub min_bytes: i32,
     pub max_bytes: i32,
     pub partition_max_bytes: i32,
     pub session_id: i32,
@@ -232,7 +233,7 @@ pub fn fetch(correlation: i32, head: &FetchHead, topics: &[(&str, Vec<(i32, i64)
     let mut e = Encoder::request(FETCH, correlation);
     e.i32(-1);
     e.i32(head.max_wait_ms);
-    e.i32(1);
+    e.i32(head.min_bytes);
     e.i32(head.max_bytes);
     e.i8(i8::from(head.committed));
     e.i32(head.session_id);

@@ -67,6 +67,8 @@ impl<'a> Session<'a> {
         while !self.route.is_broken() && self.member.has_work(self.window, router) {
             if self.exchange(&mut frames).await? {
                 router.resume(self.now());
+                self.requested_ns.set(None);
+                self.member.share.sleep_until(self.member.share.idle_at()).await;
             } else if !self.route.is_broken() {
                 tokio::time::sleep(PAUSE).await;
             }

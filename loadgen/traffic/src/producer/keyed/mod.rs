@@ -27,6 +27,7 @@ use crate::batch::BATCH_HEAD;
 use crate::batch::record::Values;
 use crate::compress::Codec;
 use crate::pace::{Alarm, Schedule};
+use crate::payload::Source;
 use crate::plan::{Keyed, Traffic, Window};
 use crate::route::{Cause, Disruption, Route, Router};
 use accumulator::{Accumulator, Batch, Limits, Record};
@@ -37,9 +38,10 @@ pub fn single_record_batch_bytes(traffic: &Traffic) -> usize {
     BATCH_HEAD + records::record_bytes_max(value_bytes_max(traffic))
 }
 
-/// The size of the largest value, with its header.
+/// The size of the largest value, with its header, and of the largest key of a payload file.
 fn value_bytes_max(traffic: &Traffic) -> usize {
-    traffic.source.bytes_max() + Values::new(traffic, 0, 0).time_bytes()
+    let key_bytes = if let Source::File(file) = &traffic.source { file.key_bytes_max() } else { 0 };
+    traffic.source.bytes_max() + key_bytes + Values::new(traffic, 0, 0).time_bytes()
 }
 
 /// The state of one producer. The worker keeps a reference, to [settle](Self::settle) it after a timeout.
@@ -103,6 +105,7 @@ impl KeyedProducer {
             id: assignment.producer_id(),
             topics: (0..plan.topics.len()).map(|topic| start_of(topic)..start_of(topic + 1)).collect(),
             distinct_keys: keyed.distinct_keys,
+            hot_keys: keyed.hot_keys,
             values: Values::new(traffic, plan.run, assignment.number),
             codec: traffic.codec,
         };

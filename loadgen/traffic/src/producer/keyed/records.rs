@@ -9,7 +9,7 @@ use crate::batch::{self, Stamp};
 use crate::clock::Clock;
 use crate::compress::Codec;
 use crate::payload::{SplitMix, Timed, Verifiable};
-use crate::plan::ProducerId;
+use crate::plan::{HotKeys, ProducerId};
 
 const KEY_BYTES: usize = 8;
 /// The largest size of a record's length, attributes and deltas: Java's `DefaultRecord.MAX_RECORD_OVERHEAD`.
@@ -25,6 +25,7 @@ pub struct Records {
     /// The indices of each topic's partitions among those of the run.
     pub topics: Vec<Range<usize>>,
     pub distinct_keys: Option<u64>,
+    pub hot_keys: Option<HotKeys>,
     pub values: Values,
     pub codec: Codec,
 }
@@ -37,18 +38,27 @@ impl Records {
 
     fn key(&self, number: u64) -> [u8; KEY_BYTES] {
         let random = self.random(number);
-        self.distinct_keys.map_or(random, |keys| random % keys).to_be_bytes()
+        let key = match self.hot_keys {
+            // No other record gets these keys.
+            Some(hot) if (random >> 32) % 100 < hot.percent => {
+                u64::MAX - (random & u64::from(u32::MAX)) % hot.keys
+            }
+            _ => self.distinct_keys.map_or(random, |keys| random % keys),
+        };
+        key.to_be_bytes()
     }
 
     /// Records go to the topics round-robin, and to the partition that Java's partitioner picks for their key.
     pub fn partition(&self, number: u64) -> usize {
         let topic = &self.topics[(number % self.topics.len() as u64) as usize];
-        topic.start + (murmur2(self.key(number)) & 0x7fff_ffff) as usize % topic.len()
+        let hash = self.values.key(number).map_or_else(|| murmur2(&self.key(number)), murmur2);
+        topic.start + (hash & 0x7fff_ffff) as usize % topic.len()
     }
 
-    /// The size of a record's value, and of its header if it has one.
+    /// The size of a record's value, of its header if it has one, and of what its key has beyond a generated one.
     pub fn payload_bytes(&self, number: u64) -> usize {
-        self.values.bytes(number) + self.values.time_bytes()
+        let key_bytes = self.values.key(number).map_or(KEY_BYTES, <[u8]>::len);
+        (self.values.bytes(number) + self.values.time_bytes() + key_bytes).saturating_sub(KEY_BYTES)
     }
 
     /// Encodes a batch. `time_ns` returns the intended send time of a record.
@@ -66,11 +76,12 @@ impl Records {
         for (index, &number) in batch.numbers.iter().enumerate() {
             delta_ns = time_ns(number) - first_ns;
             let unix_us = self.clock.unix_us(first_ns + delta_ns);
+            let generated = self.key(number);
             let record = Record {
                 number,
                 index,
                 delta_ms: delta_ns / NS_PER_MS,
-                key: Some(&self.key(number)),
+                key: Some(self.values.key(number).unwrap_or(&generated)),
                 identity: Verifiable { sequence: first.sequence + index as u64, unix_us, ..first },
                 timed: Some(Timed { first_unix_us: unix_us, ..stamp.timed }),
             };
@@ -106,13 +117,17 @@ pub fn record_bytes_max(value_bytes: usize) -> usize {
 }
 
 /// Kafka's `Utils.murmur2` of a key.
-fn murmur2(key: [u8; KEY_BYTES]) -> u32 {
+#[inline]
+fn murmur2(key: &[u8]) -> u32 {
     const FACTOR: u32 = 0x5bd1_e995;
-    let words = u64::from_le_bytes(key);
-    let mut hash = 0x9747_b28c ^ KEY_BYTES as u32;
-    for word in [words as u32, (words >> 32) as u32] {
-        let word = word.wrapping_mul(FACTOR);
+    let (mut hash, (words, rest)) = (0x9747_b28c ^ key.len() as u32, key.as_chunks());
+    for word in words {
+        let word = u32::from_le_bytes(*word).wrapping_mul(FACTOR);
         hash = hash.wrapping_mul(FACTOR) ^ (word ^ (word >> 24)).wrapping_mul(FACTOR);
+    }
+    if !rest.is_empty() {
+        hash = (hash ^ rest.iter().rev().fold(0, |word, byte| word << 8 | u32::from(*byte)))
+            .wrapping_mul(FACTOR);
     }
     hash = (hash ^ (hash >> 13)).wrapping_mul(FACTOR);
     hash ^ (hash >> 15)
@@ -135,6 +150,7 @@ mod tests {
             id: ProducerId { id: 7, epoch: 0 },
             topics: vec![0..16, 16..19],
             distinct_keys: None,
+            hot_keys: None,
             values: Values::of(Source::fixed(55), 0, false, true),
             codec: Codec::None,
         }
@@ -143,8 +159,11 @@ mod tests {
     /// The expected values are those of `Utils.murmur2` in Kafka 4.4.0.
     #[test]
     fn keys_hash_as_in_the_java_client() {
-        let hashes = [0, 1, 0x0123_4567_89ab_cdef, u64::MAX].map(|key| murmur2(key.to_be_bytes()) as i32);
+        let hashes = [0, 1, 0x0123_4567_89ab_cdef, u64::MAX].map(|key| murmur2(&key.to_be_bytes()) as i32);
         assert_eq!(hashes, [-522759933, 2100486060, -759915943, 185950397,]);
+        let texts =
+            ["21", "abc", "foobar", "a-little-bit-long-string"].map(|key| murmur2(key.as_bytes()) as i32);
+        assert_eq!(texts, [-973932308, 479470107, -790332482, -985981536]);
     }
 
     #[test]
@@ -154,8 +173,27 @@ mod tests {
             Vec::from_iter((0..1000).map(|number| records.partition(number)).collect::<BTreeSet<_>>())
         };
         assert_eq!(reached(None), Vec::from_iter(0..19));
-        let hash = (murmur2([0; 8]) & 0x7fff_ffff) as usize;
+        let hash = (murmur2(&[0; 8]) & 0x7fff_ffff) as usize;
         assert_eq!(reached(Some(1)), [hash % 16, 16 + hash % 3]);
+    }
+
+    #[test]
+    fn hot_keys_get_their_share_and_keys_of_a_file_select_their_partitions() {
+        let hot = Records { hot_keys: Some("2:30%".parse().unwrap()), ..records() };
+        let count = |key: u64| (0..10_000).filter(|number| hot.key(*number) == key.to_be_bytes()).count();
+        assert!([count(u64::MAX), count(u64::MAX - 1)].iter().all(|count| (1400..1600).contains(count)));
+
+        let file =
+            payload::PayloadFile::split(b"foobar\ta\tb\n".to_vec(), None).unwrap().with_keys(b"\t").unwrap();
+        let records = Records { values: Values::of(Source::File(file.into()), 0, false, false), ..records() };
+        assert_eq!(records.partition(0), (-790332482_i32 & 0x7fff_ffff) as usize % 16);
+        let mut batch = Batch::default();
+        batch.numbers = vec![0];
+        let bytes = records.encode(&batch, |_| 0).unwrap();
+        let view = batches(&bytes, Checks::Crc).next().unwrap().unwrap();
+        let unpacked = view.unpack().unwrap();
+        let record = unpacked.iter().next().unwrap().unwrap();
+        assert_eq!((record.key, record.value), (&b"foobar"[..], &b"a\tb"[..]));
     }
 
     #[test]

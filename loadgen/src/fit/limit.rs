@@ -1,0 +1,249 @@
+//! Names what a probe that has failed has met.
+//!
+//! A broker that syncs always has a write in flight under load, however fast its disk is. So a disk is the limit only if no CPU is.
+
+use std::fmt;
+
+use serde::Serialize;
+
+use super::load::{BrokerLoad, DiskLoad, percent};
+use crate::measured::Measured;
+use crate::screen::time;
+use crate::units::figure;
+
+/// Queues grow quickly beyond this share of the time.
+const SATURATED: f64 = 0.8;
+/// A thread that waits for a core for less than this share has one to itself.
+const STARVED_MIN: f64 = 0.1;
+/// A disk explains a p99 of up to this many of its commits.
+const COMMITS_IN_P99_MAX: f64 = 10.0;
+/// A device that takes this many times the bytes in large writes was not limited by its bytes.
+const LARGE_WRITE_GAIN: f64 = 1.3;
+
+#[derive(Debug, Clone, Default)]
+pub struct Symptoms<'a> {
+    is_rate_held: bool,
+    is_throttled: bool,
+    are_consumers_behind: bool,
+    consumer_busy: Option<f64>,
+    /// Of the load generator's thread that wanted a core for longest: the shares in which it had one, and waited for one.
+    generator: (f64, f64),
+    p99_us: f64,
+    brokers: &'a [BrokerLoad],
+}
+
+impl<'a> Symptoms<'a> {
+    pub fn of(measured: &Measured, brokers: &'a [BrokerLoad]) -> Self {
+        let workers = measured.worker_busy.iter().copied().zip(measured.worker_starved.iter().copied());
+        let [p99_us, end_to_end_us] = [&measured.stats.latency, &measured.stats.end_to_end]
+            .map(|latency| latency.percentile(99.0) as f64);
+        Self {
+            is_rate_held: measured.is_rate_held() == Some(true),
+            is_throttled: measured.throttle.responses > 0,
+            are_consumers_behind: measured.stats.unread_consumers > 0 || end_to_end_us > 2.0 * p99_us,
+            consumer_busy: measured.consumer_busy,
+            generator: workers.max_by(|a, b| (a.0 + a.1).total_cmp(&(b.0 + b.1))).unwrap_or_default(),
+            p99_us,
+            brokers,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Serialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+pub enum Limit {
+    Quota,
+    Consumers {
+        busy: Option<f64>,
+    },
+    LoadGenerator {
+        busy: f64,
+        starved: f64,
+    },
+    /// `mean` is that of all shards of all brokers.
+    ShardCpu {
+        broker: i32,
+        shard: usize,
+        working: f64,
+        mean: f64,
+    },
+    /// A shard waits for a core.
+    BrokerCores {
+        broker: i32,
+        starved: f64,
+    },
+    /// Not known to be one of the next two.
+    Disk {
+        broker: i32,
+        index: usize,
+        load: DiskLoad,
+    },
+    DiskWrites {
+        broker: i32,
+        load: DiskLoad,
+        large_batch_bytes: f64,
+    },
+    DiskBytes {
+        broker: i32,
+        load: DiskLoad,
+        large_batch_bytes: f64,
+    },
+    Unknown {
+        has_usage: bool,
+        is_rate_held: bool,
+    },
+}
+
+fn highest<T>(all: impl Iterator<Item = T>, by: impl Fn(&T) -> f64) -> Option<T> {
+    all.filter(|one| by(one) >= SATURATED).max_by(|a, b| by(a).total_cmp(&by(b)))
+}
+
+impl Limit {
+    pub fn of(seen: &Symptoms<'_>) -> Self {
+        let shards = || {
+            seen.brokers
+                .iter()
+                .flat_map(|load| load.shards.iter().enumerate().map(|(at, shard)| (load.broker, at, *shard)))
+        };
+        let disks = seen
+            .brokers
+            .iter()
+            .flat_map(|load| load.disks.iter().enumerate().map(|(at, disk)| (load.broker, at, *disk)));
+        let ((busy, starved), is_rate_held) = (seen.generator, seen.is_rate_held);
+        let starving =
+            highest(shards().filter(|it| it.2.starved > STARVED_MIN), |it| it.2.working + it.2.starved);
+        let explains = |disk: &DiskLoad| !is_rate_held || disk.commit_us * COMMITS_IN_P99_MAX >= seen.p99_us;
+        if seen.is_throttled {
+            Self::Quota
+        } else if is_rate_held && seen.consumer_busy.is_some_and(|busy| busy >= SATURATED) {
+            Self::Consumers { busy: seen.consumer_busy }
+        } else if let Some((broker, shard, load)) =
+            highest(shards(), |it| it.2.working).filter(|it| it.2.working > busy)
+        {
+            let mean = shards().map(|it| it.2.working).sum::<f64>() / shards().count() as f64;
+            Self::ShardCpu { broker, shard, working: load.working, mean }
+        } else if busy + starved >= SATURATED || starving.is_some() && starved > STARVED_MIN {
+            Self::LoadGenerator { busy, starved }
+        } else if let Some((broker, _, load)) = starving {
+            Self::BrokerCores { broker, starved: load.starved }
+        } else if is_rate_held && seen.are_consumers_behind {
+            Self::Consumers { busy: seen.consumer_busy }
+        } else if let Some((broker, index, load)) =
+            highest(disks.filter(|it| explains(&it.2)), |it| it.2.occupied())
+        {
+            Self::Disk { broker, index, load }
+        } else {
+            Self::Unknown { has_usage: !seen.brokers.is_empty(), is_rate_held }
+        }
+    }
+
+    /// Tells a disk's writes from its bytes, by the brokers' load with `large` batches.
+    pub fn beside(self, large: &[BrokerLoad]) -> Self {
+        let Self::Disk { broker, index, load } = self else { return self };
+        let with_large =
+            large.iter().find(|one| one.broker == broker).and_then(|one| one.disks.get(index)?.written_bytes);
+        match load.written_bytes.zip(with_large) {
+            Some((bytes, large_batch_bytes)) if large_batch_bytes >= bytes * LARGE_WRITE_GAIN => {
+                Self::DiskWrites { broker, load, large_batch_bytes }
+            }
+            Some((_, large_batch_bytes)) => Self::DiskBytes { broker, load, large_batch_bytes },
+            None => self,
+        }
+    }
+}
+
+impl fmt::Display for Limit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let megabytes = |bytes: f64| format!("{} MB/s", figure(bytes / 1e6));
+        f.write_str(&match self {
+            Self::Quota => "a client quota. Raise that of the load generator's user".into(),
+            Self::Consumers { busy: Some(busy) } => format!(
+                "the consumers. The busiest was processing for {} of the time. Add consumers and partitions, or spread the keys",
+                percent(*busy)
+            ),
+            Self::Consumers { busy: None } => "the consumers. Add some, or change their fetch settings".into(),
+            Self::LoadGenerator { starved, .. } if *starved > STARVED_MIN => format!(
+                "the load generator, which waited for a core for {} of the time. Run it on another machine, or on other --cpus than the brokers",
+                percent(*starved)
+            ),
+            Self::LoadGenerator { busy, .. } => {
+                format!("the load generator, whose thread used {} of its core. Raise --threads, and have as many --producers", percent(*busy))
+            }
+            Self::ShardCpu { broker, shard, working, mean } => format!(
+                "a shard's CPU. Shard {shard} of broker {broker} was {} busy, and all shards {} on average. {}",
+                percent(*working),
+                percent(*mean),
+                if *mean < SATURATED / 2.0 { "Spread the load with more partitions or producers" } else { "Add cores or brokers, or send larger batches" }
+            ),
+            Self::BrokerCores { broker, starved } => format!(
+                "the CPU of broker {broker}, where a shard waited for a core for {} of the time. Give it cores of its own, or lower num.shards",
+                percent(*starved)
+            ),
+            Self::Disk { broker, load, .. } => format!("the disk of broker {broker}, on which a commit took {}", time(load.commit_us)),
+            Self::DiskWrites { broker, load, large_batch_bytes } => format!(
+                "the writes of broker {broker}'s disk. It made {} a second, and a commit took {}. It wrote {}, but {} with large batches. \
+                 Send larger batches, or use a disk with more IOPS and a lower latency",
+                figure(load.writes.unwrap_or(0.0)),
+                time(load.commit_us),
+                megabytes(load.written_bytes.unwrap_or(0.0)),
+                megabytes(*large_batch_bytes)
+            ),
+            Self::DiskBytes { broker, load, large_batch_bytes } => format!(
+                "the bytes of broker {broker}'s disk. It wrote {}, and {} with large batches. Compress the records, or add disk throughput or brokers",
+                megabytes(load.written_bytes.unwrap_or(0.0)),
+                megabytes(*large_batch_bytes)
+            ),
+            Self::Unknown { has_usage: false, .. } => "the brokers or the network. It is neither the load generator nor the consumers".into(),
+            Self::Unknown { is_rate_held: true, .. } => {
+                "the latency limit. No CPU or disk was saturated, so look at --linger, at the network and at pauses of the disks".into()
+            }
+            Self::Unknown { .. } => "no CPU and no disk. Look at the network, or raise --producers or --batch-bytes".into(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::load::ShardLoad;
+    use super::*;
+
+    /// Its disk always has a commit of 1 ms in flight.
+    fn broker(working: f64, starved: f64, megabytes: f64) -> [BrokerLoad; 1] {
+        let disk = DiskLoad {
+            commits: 1000.0,
+            commit_us: 1000.0,
+            written_bytes: Some(megabytes * 1e6),
+            ..DiskLoad::default()
+        };
+        [BrokerLoad {
+            shards: vec![ShardLoad { working, starved }],
+            disks: vec![disk],
+            ..BrokerLoad::default()
+        }]
+    }
+
+    #[test]
+    fn a_disk_is_the_limit_only_if_nothing_else_is() {
+        let [idle, busy, starved] =
+            [(0.3, 0.0), (0.9, 0.0), (0.5, 0.4)].map(|(working, starved)| broker(working, starved, 100.0));
+        let on = |brokers| Symptoms { brokers, generator: (0.2, 0.0), ..Symptoms::default() };
+        let held = |brokers| Symptoms { is_rate_held: true, ..on(brokers) };
+        for (seen, large_megabytes, kind) in [
+            (on(&idle), 110.0, "disk_bytes"),
+            (on(&idle), 200.0, "disk_writes"),
+            (on(&busy), 0.0, "shard_cpu"),
+            (on(&starved), 0.0, "broker_cores"),
+            (Symptoms { generator: (0.3, 0.3), ..on(&starved) }, 0.0, "load_generator"),
+            (Symptoms { generator: (0.95, 0.0), ..on(&busy) }, 0.0, "load_generator"),
+            (Symptoms { consumer_busy: Some(1.0), ..held(&idle) }, 0.0, "consumers"),
+            (Symptoms { are_consumers_behind: true, ..held(&idle) }, 0.0, "consumers"),
+            (Symptoms { is_throttled: true, ..on(&idle) }, 0.0, "quota"),
+            (Symptoms { p99_us: 5e3, ..held(&idle) }, 200.0, "disk_writes"),
+            (Symptoms { p99_us: 50e3, ..held(&idle) }, 0.0, "unknown"),
+            (on(&[]), 0.0, "unknown"),
+        ] {
+            let limit = Limit::of(&seen).beside(&broker(0.0, 0.0, large_megabytes));
+            assert_eq!(serde_json::json!(limit)["kind"], kind, "{seen:?}");
+        }
+    }
+}
