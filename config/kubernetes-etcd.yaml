@@ -171,9 +171,18 @@ spec:
               
               # docs/kubernetes.md describes how to put a snapshot there. The former data is kept.
               restore_snapshot() {
+                until
+                  rm -rf "$VOLUME/restoring"
+                  etcdutl snapshot restore "$VOLUME/restore.db" --name="$POD_NAME" --data-dir="$VOLUME/restoring" --initial-cluster="$cluster" \
+                    --initial-advertise-peer-urls="$peer_url"
+                do
+                  # The container keeps running, so that it can be given another file.
+                  echo "The snapshot $VOLUME/restore.db cannot be restored, and the data is unchanged. Replace that file, or remove it."
+                  sleep 5
+                  [ -e "$VOLUME/restore.db" ] || { rm -rf "$VOLUME/restoring"; return; }
+                done
                 [ ! -e "$data" ] || mv "$data" "$data.$(date +%s)" || exit 1
-                etcdutl snapshot restore "$VOLUME/restore.db" --name="$POD_NAME" --data-dir="$data" --initial-cluster="$cluster" \
-                  --initial-advertise-peer-urls="$peer_url" && mv "$VOLUME/restore.db" "$VOLUME/restored.db" || exit 1
+                mv "$VOLUME/restoring" "$data" && mv "$VOLUME/restore.db" "$VOLUME/restored.db" || exit 1
               }
               
               state=existing
@@ -391,7 +400,8 @@ spec:
                     while [ $SECONDS -lt "$1" ]; do
                       # A broker that is starting, or was emptied, serves no partition. It must not take the stop permit from one that does.
                       metrics=$(wget -qO- $url/metrics) && ! grep -q '^thalweg_partitions [1-9]\|^thalweg_shard_stuck.* 1$' <<<"$metrics" && exit 0
-                      wget -qO- --post-data= "$url/may-stop?caller=$POD_NAME" && exit 0
+                      # etcd has its own budget, and a drain may have taken a member that returns only when it ends.
+                      wget -qO- --post-data= "$url/may-stop?caller=$POD_NAME&keeps-etcd" && exit 0
                       sleep 2
                     done
                     echo "The cluster has not allowed this broker to stop within $1 s." >&2

@@ -70,9 +70,9 @@ impl Disks {
         let room = |(free, total): &(u64, u64)| free.checked_sub(free_bytes_at(*total, limit_percent));
         match spaces.iter().map(room).min() {
             _ if self.is_cordoned() || self.usable().any(|disk| disk.is_full) => Room::None,
-            Some(least) => {
-                least.map_or(Room::None, |bytes| Room::Bytes(bytes.saturating_mul(spaces.len() as u64)))
-            }
+            Some(None) => Room::None,
+            Some(Some(bytes)) if spaces.len() == 1 => Room::Bytes(bytes),
+            Some(Some(each)) => Room::Split { bytes: each.saturating_mul(spaces.len() as u64), each },
             None => Room::UNLIMITED,
         }
     }
@@ -115,7 +115,11 @@ mod tests {
         let room = |dirs: &[Disk]| Disks(dirs.to_vec()).room(90);
         assert_eq!(room(&[dir(30)]), Room::Bytes(20 * GB));
         assert_eq!(room(&[dir(30), dir(30)]), Room::Bytes(20 * GB));
-        assert_eq!(room(&[dir(80), dir(15)]), Room::Bytes(10 * GB));
+        let two = room(&[dir(80), dir(15)]);
+        assert_eq!(
+            [(5, 5), (6, 5), (0, 6)].map(|(incoming, replica)| two.takes(incoming * GB, replica * GB)),
+            [true, false, false]
+        );
         assert_eq!(room(&[dir(80), dir(9)]), Room::None);
         assert_eq!(Disks(vec![dir(9)]).room(95), Room::Bytes(4 * GB));
         assert_eq!(room(&[Disk::default()]), Room::UNLIMITED);

@@ -21,10 +21,13 @@ pub struct Intent {
     pub cancelled: Option<Order>,
     /// The brokers that are being given their share of the replicas.
     pub filling: BTreeSet<i32>,
-    /// The brokers whose replicas were restored on others during their present or last absence. Such a broker may delete its former logs.
+    /// The brokers from which the balancer has moved replicas, until they have run well for a while. Such a broker may delete its former logs.
     #[serde(default)]
     pub replaced: BTreeSet<i32>,
     pub permit: Option<Permit>,
+    /// The brokers that have had the permit while they ran, and have not been seen running without it since.
+    #[serde(default)]
+    pub stopped: BTreeSet<i32>,
     /// Until when each broker may be away without being replaced, in milliseconds since 1970.
     pub maintenance: BTreeMap<i32, i64>,
 }
@@ -50,8 +53,8 @@ pub struct Order {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Permit {
     pub broker: i32,
-    /// The broker's epoch when the permit was given. None if it was not running.
-    pub epoch: Option<i64>,
+    /// When the process that may stop was started. None if the broker was not running. Unlike its epoch, that outlasts a session.
+    pub started_ms: Option<i64>,
     /// None for a caller without a name, which nobody can claim to be.
     pub caller: Option<String>,
     /// In milliseconds since 1970.
@@ -69,6 +72,7 @@ impl Intent {
             filling: BTreeSet::new(),
             replaced: BTreeSet::new(),
             permit: None,
+            stopped: BTreeSet::new(),
             maintenance: BTreeMap::new(),
         }
     }

@@ -15,6 +15,9 @@ pub struct StopRequest {
     pub caller: Option<String>,
     /// For how long the broker may stay away without being replaced, in seconds.
     pub maintenance_seconds: u64,
+    /// No member of etcd stops with the broker, so etcd may lack one.
+    #[serde(default)]
+    pub keeps_etcd: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -132,15 +135,20 @@ impl StopRequest {
 }
 
 impl Intent {
-    /// Gives the permit to a caller whose request is valid. `epoch` is that of the broker's registration.
+    /// Gives the permit to a caller whose request is valid. `started_ms` says when a broker's process was started, if it runs.
     ///
     /// # Errors
-    /// Who has the permit.
-    pub fn grant(&mut self, request: &StopRequest, epoch: Option<i64>, now_ms: i64) -> Result<(), String> {
+    /// Who has the permit, or which broker has not returned with it.
+    pub fn grant(
+        &mut self,
+        request: &StopRequest,
+        started_ms: impl Fn(i32) -> Option<i64>,
+        now_ms: i64,
+    ) -> Result<(), String> {
         if let Some(held) = self.permit.as_ref().filter(|held| held.expires_ms > now_ms) {
             let is_same_caller = held.caller.is_some() && held.caller == request.caller;
             // A broker that does not come back well must be able to stop again.
-            let is_used = held.epoch != epoch;
+            let is_used = held.started_ms != started_ms(held.broker);
             if held.broker != request.broker || !(is_same_caller || is_used) {
                 let (caller, id) = (held.caller.as_deref().unwrap_or("Another caller"), held.broker);
                 return Err(format!(
@@ -150,9 +158,23 @@ impl Intent {
                 ));
             }
         }
+        // What keeps that broker from starting may be what the next one is about to get.
+        let is_lost = |id: &&i32| started_ms(**id).is_none() && !self.maintenance.contains_key(id);
+        if let Some(id) = self.stopped.iter().find(is_lost).filter(|_| started_ms(request.broker).is_some()) {
+            return Err(format!(
+                "Broker {id} was stopped with a permit, and has not returned. Start it, or decommission it. To go on without it, run: \
+                 thalweg may-stop {id} --cancel"
+            ));
+        }
         let after = |duration: Duration| now_ms.saturating_add(duration.as_millis() as i64);
         let (broker, caller) = (request.broker, request.caller.clone());
-        self.permit = Some(Permit { broker, epoch, caller, expires_ms: after(PERMIT_DURATION) });
+        self.stopped.extend(started_ms(broker).map(|_| broker));
+        self.permit = Some(Permit {
+            broker,
+            started_ms: started_ms(broker),
+            caller,
+            expires_ms: after(PERMIT_DURATION),
+        });
         if request.maintenance_seconds > 0 {
             self.maintenance.insert(broker, after(Duration::from_secs(request.maintenance_seconds)));
         }
@@ -162,6 +184,7 @@ impl Intent {
     /// Ends a broker's permit and its maintenance. Returns whether it had either.
     pub fn revoke(&mut self, broker: i32) -> bool {
         self.permit.take_if(|held| held.broker == broker).is_some()
+            | self.stopped.remove(&broker)
             | self.maintenance.remove(&broker).is_some()
     }
 }
@@ -232,32 +255,34 @@ mod tests {
     }
 
     fn request(broker: i32, caller: Option<&str>) -> StopRequest {
-        StopRequest { broker, caller: caller.map(str::to_owned), maintenance_seconds: 0 }
+        StopRequest { broker, caller: caller.map(str::to_owned), ..StopRequest::default() }
     }
 
     #[test]
     fn two_callers_never_both_get_yes() {
         for first in [None, Some("a")] {
             let mut intent = Intent::new(true);
-            intent.grant(&request(1, first), Some(5), 0).unwrap();
+            intent.grant(&request(1, first), |_| Some(5), 0).unwrap();
             for (broker, caller) in [(2, first), (2, Some("b")), (1, Some("b")), (1, None)] {
                 assert!(
                     intent
-                        .grant(&request(broker, caller), Some(5), 1)
+                        .grant(&request(broker, caller), |_| Some(5), 1)
                         .unwrap_err()
                         .contains("may-stop 1 --cancel")
                 );
             }
-            assert_eq!(intent.grant(&request(1, first), Some(5), 1).is_ok(), first.is_some());
+            assert_eq!(intent.grant(&request(1, first), |_| Some(5), 1).is_ok(), first.is_some());
         }
     }
 
     #[test]
     fn a_permit_is_free_again_when_it_expires_is_returned_or_its_broker_has_to_stop_once_more() {
         let mut held = Intent::new(true);
-        held.grant(&request(1, None), Some(5), 0).unwrap();
-        assert!(held.clone().grant(&request(2, None), Some(6), PERMIT_DURATION.as_millis() as i64).is_ok());
-        assert!(held.clone().grant(&request(1, None), Some(8), 1).is_ok());
-        assert!(!held.revoke(2) && held.revoke(1) && held.grant(&request(2, None), Some(6), 1).is_ok());
+        held.grant(&request(1, None), |_| Some(5), 0).unwrap();
+        assert!(
+            held.clone().grant(&request(2, None), |_| Some(6), PERMIT_DURATION.as_millis() as i64).is_ok()
+        );
+        assert!(held.clone().grant(&request(1, None), |_| Some(8), 1).is_ok());
+        assert!(!held.revoke(2) && held.revoke(1) && held.grant(&request(2, None), |_| Some(6), 1).is_ok());
     }
 }

@@ -86,21 +86,27 @@ pub(crate) fn serve(mut stream: &TcpStream, source: &Source, hosts: &Hosts) -> i
 
 /// Asks the controller whether this broker may stop. Whatever is not a yes has status 503.
 fn may_stop(source: &Source, target: &str) -> Response {
-    let caller = match target
-        .split_once('?')
-        .map(|(_, query)| query.strip_prefix("caller=").filter(|name| !name.contains('&')))
-    {
-        Some(None) => return Response::text("400 Bad Request", "the only parameter is caller=NAME\n"),
-        caller => caller.flatten().map(|name| percent_decode_str(name).decode_utf8_lossy().into_owned()),
-    };
-    if let Err(fault) = (StopRequest { caller: caller.clone(), ..StopRequest::default() }).validate() {
+    let mut request = StopRequest::default();
+    for parameter in target.split_once('?').into_iter().flat_map(|(_, query)| query.split('&')) {
+        match parameter.strip_prefix("caller=") {
+            Some(name) => request.caller = Some(percent_decode_str(name).decode_utf8_lossy().into_owned()),
+            None if parameter == "keeps-etcd" => request.keeps_etcd = true,
+            None => {
+                return Response::text(
+                    "400 Bad Request",
+                    "the only parameters are caller=NAME and keeps-etcd\n",
+                );
+            }
+        }
+    }
+    if let Err(fault) = request.validate() {
         return Response::text("400 Bad Request", fault + "\n");
     }
     let no = |why: &str| Response::text("503 Service Unavailable", format!("no: {why}\n"));
     let Some(shard) = source.shards.first().filter(|_| source.is_serving()) else {
         return no("The broker is starting or shutting down.");
     };
-    match shard.stop_requests.ask(caller) {
+    match shard.stop_requests.ask(request) {
         Ok(Some(response)) => {
             let status = if response.refusal.is_none() { "200 OK" } else { "503 Service Unavailable" };
             Response::text(status, balancer::stop_text(&source.metadata.snapshot(), &response))

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Mutex, PoisonError};
 
-use thalweg_balance::stop::StopResponse;
+use thalweg_balance::stop::{StopRequest, StopResponse};
 
 use crate::bounds::{HTTP_CONNECTIONS_MAX, STOP_REQUEST_TIMEOUT};
 use crate::demand::Demand;
@@ -15,16 +15,16 @@ pub(crate) type Outcome = io::Result<Option<StopResponse>>;
 #[derive(Default)]
 pub(crate) struct StopRequests {
     demand: Demand,
-    /// Each caller's name, and where its response goes.
-    waiting: Mutex<Vec<(Option<String>, Sender<Outcome>)>>,
+    /// Each request without its broker, and where its response goes.
+    waiting: Mutex<Vec<(StopRequest, Sender<Outcome>)>>,
 }
 
 impl StopRequests {
-    pub(crate) fn ask(&self, caller: Option<String>) -> Outcome {
+    pub(crate) fn ask(&self, request: StopRequest) -> Outcome {
         let (sender, response) = channel();
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         if waiting.len() < HTTP_CONNECTIONS_MAX {
-            waiting.push((caller, sender));
+            waiting.push((request, sender));
         }
         drop(waiting);
         self.demand.signal();
@@ -34,7 +34,7 @@ impl StopRequests {
     }
 
     /// On the shard: waits for requests.
-    pub(crate) async fn next(&self) -> Vec<(Option<String>, Sender<Outcome>)> {
+    pub(crate) async fn next(&self) -> Vec<(StopRequest, Sender<Outcome>)> {
         self.demand.signalled().await;
         self.demand.take();
         std::mem::take(&mut *self.waiting.lock().unwrap_or_else(PoisonError::into_inner))

@@ -99,7 +99,7 @@ impl Throttles {
         Some(self.balancer_rate.load(Ordering::Relaxed)).filter(|rate| *rate > 0 && is_added())
     }
 
-    /// The lower of the operator's throttle and the balancer's for a replica on `follower`, with its rate.
+    /// The throttle for a replica on `follower`, with its rate. The balancer's comes first, because a reassignment may have left the other behind.
     #[inline]
     pub(crate) fn of(
         &self,
@@ -119,9 +119,8 @@ impl Throttles {
                 Side::Follower => topic.config.throttled_followers.contains(id.index, image.broker.id),
             })
         };
-        let configured = configured.filter(|_| is_listed()).map(|rate| (&direction.configured, rate));
         let balancer = self.balancer_rate(id, follower).map(|rate| (&direction.balancer, rate));
-        configured.into_iter().chain(balancer).min_by_key(|(_, rate)| *rate)
+        balancer.or_else(|| configured.filter(|_| is_listed()).map(|rate| (&direction.configured, rate)))
     }
 }
 

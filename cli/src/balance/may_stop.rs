@@ -33,6 +33,7 @@ const SPEC: Spec = Spec {
             "duration",
             "Declare a maintenance, such as 2h, during which the balancer does not replace the broker.",
         ),
+        flag("keeps-etcd", "No member of etcd stops with this broker, so do not wait while etcd lacks one."),
         flag("cancel", "End the broker's permit and its maintenance."),
         flag(
             "without-permit",
@@ -106,8 +107,8 @@ fn request(parsed: &Parsed) -> Result<StopRequest, Failure> {
         Failure::usage("Specify one broker.id: thalweg may-stop BROKER_ID --bootstrap-server HOST:PORT")
     })?;
     parsed.require(&["bootstrap-server"])?;
-    parsed.exclude("cancel", &["wait", "for", "caller", "without-permit"])?;
-    parsed.exclude("without-permit", &["for", "caller"])?;
+    parsed.exclude("cancel", &["wait", "for", "caller", "keeps-etcd", "without-permit"])?;
+    parsed.exclude("without-permit", &["for", "caller", "keeps-etcd"])?;
     let seconds = |text: &str| {
         let seconds =
             text.parse::<jiff::SignedDuration>().ok().and_then(|span| u64::try_from(span.as_secs()).ok());
@@ -123,6 +124,7 @@ fn request(parsed: &Parsed) -> Result<StopRequest, Failure> {
         broker,
         caller: Some(parsed.value("caller")?.map_or_else(unique, str::to_owned)),
         maintenance_seconds: parsed.value("for")?.map(seconds).transpose()?.unwrap_or(0),
+        keeps_etcd: parsed.has("keeps-etcd"),
     };
     request.validate().map_err(Failure::usage)?;
     Ok(request)

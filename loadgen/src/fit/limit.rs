@@ -15,6 +15,8 @@ use crate::units::figure;
 const SATURATED: f64 = 0.8;
 /// A thread that waits for a core for less than this share has one to itself.
 const STARVED_MIN: f64 = 0.1;
+/// Commits also wait for the journal's space, which does not count as the time of a write.
+const DISK_OCCUPIED_MIN: f64 = 0.4;
 /// A disk explains a p99 of up to this many of its commits.
 const COMMITS_IN_P99_MAX: f64 = 10.0;
 /// A device that takes this many times the bytes in large writes was not limited by its bytes.
@@ -112,7 +114,13 @@ impl Limit {
         let ((busy, starved), is_rate_held) = (seen.generator, seen.is_rate_held);
         let starving =
             highest(shards().filter(|it| it.2.starved > STARVED_MIN), |it| it.2.working + it.2.starved);
-        let explains = |disk: &DiskLoad| !is_rate_held || disk.commit_us * COMMITS_IN_P99_MAX >= seen.p99_us;
+        let explains = |disk: &DiskLoad| {
+            if is_rate_held {
+                disk.commit_us * COMMITS_IN_P99_MAX >= seen.p99_us
+            } else {
+                disk.occupied() >= DISK_OCCUPIED_MIN
+            }
+        };
         if seen.is_throttled {
             Self::Quota
         } else if is_rate_held && seen.consumer_busy.is_some_and(|busy| busy >= SATURATED) {
@@ -129,7 +137,7 @@ impl Limit {
         } else if is_rate_held && seen.are_consumers_behind {
             Self::Consumers { busy: seen.consumer_busy }
         } else if let Some((broker, index, load)) =
-            highest(disks.filter(|it| explains(&it.2)), |it| it.2.occupied())
+            disks.filter(|it| explains(&it.2)).max_by(|a, b| a.2.occupied().total_cmp(&b.2.occupied()))
         {
             Self::Disk { broker, index, load }
         } else {

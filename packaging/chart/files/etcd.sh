@@ -52,9 +52,18 @@ await_cluster() {
 
 # docs/kubernetes.md describes how to put a snapshot there. The former data is kept.
 restore_snapshot() {
+  until
+    rm -rf "$VOLUME/restoring"
+    etcdutl snapshot restore "$VOLUME/restore.db" --name="$POD_NAME" --data-dir="$VOLUME/restoring" --initial-cluster="$cluster" \
+      --initial-advertise-peer-urls="$peer_url"
+  do
+    # The container keeps running, so that it can be given another file.
+    echo "The snapshot $VOLUME/restore.db cannot be restored, and the data is unchanged. Replace that file, or remove it."
+    sleep 5
+    [ -e "$VOLUME/restore.db" ] || { rm -rf "$VOLUME/restoring"; return; }
+  done
   [ ! -e "$data" ] || mv "$data" "$data.$(date +%s)" || exit 1
-  etcdutl snapshot restore "$VOLUME/restore.db" --name="$POD_NAME" --data-dir="$data" --initial-cluster="$cluster" \
-    --initial-advertise-peer-urls="$peer_url" && mv "$VOLUME/restore.db" "$VOLUME/restored.db" || exit 1
+  mv "$VOLUME/restoring" "$data" && mv "$VOLUME/restore.db" "$VOLUME/restored.db" || exit 1
 }
 
 state=existing

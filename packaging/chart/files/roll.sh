@@ -101,7 +101,7 @@ roll_etcd() {
 replace_if_allowed() { # POD...
   local pod answer reasons=''
   for pod; do
-    if answer=$(admin may-stop "${pod##*-}" --caller "$pod" 2>&1); then
+    if answer=$(admin may-stop "${pod##*-}" --caller "$pod" --keeps-etcd 2>&1); then
       replace "$pod" "the cluster allows it to stop"
       return 0
     fi
@@ -146,6 +146,10 @@ broker_step() {
   done
   [ -n "$(named 'outdated (ready|unready|down)')" ] || return 0
   brokers_are_back || return 1
+  # These have lost their nodes, as after a drain, and not because of this template.
+  for pod in $(not_ready); do
+    ! brokers_in 'down.*' | grep -x "${pod##*-}" >/dev/null || admin may-stop "${pod##*-}" --cancel >/dev/null || true
+  done
   # The controller goes last, so that it fails over only once.
   for pod in $(named 'outdated ready'); do is_controller "$pod" || next="$next $pod"; done
   # shellcheck disable=SC2046,SC2086

@@ -258,15 +258,20 @@ hooks: {kubectlImage: string, nodeSelector: map, tolerations: list}
 
 {{/* Without its StatefulSet, no hook can move replicas off the volumes that an earlier release has left. */}}
 {{- define "thalweg.validateClaims" -}}
-{{- if not (lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name) -}}
+{{- range $name, $replicas := dict .Release.Name .Values.replicas (print .Release.Name "-etcd") .Values.etcd.replicas -}}
+{{- if not (lookup "apps/v1" "StatefulSet" $.Release.Namespace $name) -}}
   {{- $needed := 0 -}}
-  {{- range (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "").items -}}
-    {{- $ordinal := trimPrefix (printf "data-%s-" $.Release.Name) .metadata.name -}}
+  {{- range (lookup "v1" "PersistentVolumeClaim" $.Release.Namespace "").items -}}
+    {{- $ordinal := trimPrefix (printf "data-%s-" $name) .metadata.name -}}
     {{- if and (ne $ordinal .metadata.name) (regexMatch "^[0-9]+$" $ordinal) }}{{ $needed = max $needed (add1 (int $ordinal)) }}{{ end -}}
   {{- end -}}
-  {{- if gt (int $needed) (int .Values.replicas) -}}
-    {{- fail (printf "The claim data-%s-%d may hold replicas. Install with replicas=%d, and scale down afterwards. Delete a claim only if its broker has been retired." .Release.Name (sub $needed 1) $needed) -}}
+  {{- if le (int $needed) (int $replicas) -}}
+  {{- else if eq $name $.Release.Name -}}
+    {{- fail (printf "The claim data-%s-%d may hold replicas. Install with replicas=%d, and scale down afterwards. Delete a claim only if its broker has been retired." $name (sub $needed 1) $needed) -}}
+  {{- else -}}
+    {{- fail (printf "The claim data-%s-%d belongs to a member of etcd, which would be missing from its quorum. Install with etcd.replicas=%d." $name (sub $needed 1) $needed) -}}
   {{- end -}}
+{{- end -}}
 {{- end -}}
 {{- end }}
 

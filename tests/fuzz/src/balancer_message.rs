@@ -9,7 +9,7 @@ pub fn run(data: &[u8]) {
         let is_accepted = match decode(line) {
             Ok(Request::Controller(Command::Order(order))) => intent.accept(order).is_ok(),
             Ok(Request::Controller(Command::MayStop(request))) => {
-                request.validate().and_then(|()| intent.grant(&request, None, 0)).is_ok()
+                request.validate().and_then(|()| intent.grant(&request, |_| None, 0)).is_ok()
             }
             Ok(Request::Controller(Command::ReturnPermit(id))) => intent.revoke(id),
             _ => false,

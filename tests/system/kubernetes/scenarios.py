@@ -10,7 +10,7 @@ import time
 from system.harness.broker import program
 from system.harness.shell import expect
 from system.kubernetes.cluster import ZONES, Cluster, page
-from system.kubernetes.load import Traffic, gauge
+from system.kubernetes.load import Traffic, gauge, metrics
 from system.kubernetes.pod import Pod
 from system.kubernetes.programs import run
 from system.kubernetes.release import DOMAIN, EXTERNAL, INTERNAL, Release
@@ -131,12 +131,37 @@ def etcd_members(release: Release) -> dict[str, str]:
     return {name: member for member, name in re.findall(r"^(\w+), started, ([\w-]+),", listed, re.MULTILINE)}
 
 
+def a_damaged_snapshot_leaves_the_members_data_alone(release: Release) -> None:
+    pod = release.pods()["thalweg-etcd-2"]
+    volume = pod.volumes.paths["data"]
+    (volume / "restore.db").write_bytes(b"cut short")
+    release.crash(pod)
+    pod.is_held = False
+    release.await_true("it refuses the file, and runs", lambda: "cannot be restored" in pod.log and pod.is_running)
+    (volume / "restore.db").unlink()
+    release.await_true("it starts with its data", lambda: not (volume / "restoring").exists() and pod.is_ready)
+    expect("no data was moved", not list(volume.glob("data.*")), list(volume.iterdir()))
+    release.await_ready()
+
+
 def an_etcd_pod_that_loses_its_volume_comes_back(release: Release) -> None:
     before = etcd_members(release)
     release.lose_volume(release.pods()["thalweg-etcd-0"])
     release.await_ready()
     after = etcd_members(release)
     expect("it is a new member", {name for name in before if before[name] != after[name]} == {"thalweg-etcd-0"}, after)
+
+
+def a_broker_is_evicted_while_an_etcd_member_waits_for_its_node(release: Release) -> None:
+    """As in the drain of a node that has both."""
+    node = release.lose_node(release.pods()["thalweg-etcd-1"])
+    release.await_true("all brokers miss the member", lambda: all(
+        re.search(r"^thalweg_etcd_up.* 0$", metrics(pod), re.MULTILINE) for pod in release.brokers()))
+    evicted = release.brokers()[0]
+    release.evict(evicted.name)
+    release.successor(evicted)
+    release.kubectl("uncordon", node)
+    release.await_ready()
 
 
 def an_evicted_pod_waits_for_a_broker_that_is_copying(release: Release) -> None:
@@ -297,6 +322,12 @@ def two_empty_etcd_members_wait_until_a_snapshot_is_restored(release: Release, t
     said = release.upgrade(code=1)
     expect("a release with fewer brokers than claims is refused", "Install with replicas=4" in said, said)
     release.kubectl("delete", "pvc", "data-thalweg-3")
+    claim = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "data-thalweg-etcd-4"},
+             "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}}
+    release.kubectl("create", "-f", "-", feed=json.dumps(claim))
+    said = release.upgrade(code=1)
+    expect("one with fewer etcd members is refused too", "Install with etcd.replicas=5" in said, said)
+    release.kubectl("delete", "pvc", "data-thalweg-etcd-4")
     release.upgrade()
     run(program("thalweg-loadgen"), "verify", "--ledger", traffic.ledger, *release.client)
 
@@ -307,7 +338,9 @@ UNDER_LOAD = (
     fixed_values_are_refused,
     an_update_waits_for_a_broker_that_is_down,
     a_renewed_secret_is_served_without_a_restart,
+    a_damaged_snapshot_leaves_the_members_data_alone,
     an_etcd_pod_that_loses_its_volume_comes_back,
+    a_broker_is_evicted_while_an_etcd_member_waits_for_its_node,
     an_evicted_pod_waits_for_a_broker_that_is_copying,
     a_broken_update_spares_a_starting_broker_then_stops_one_and_is_rolled_back,
     a_new_broker_is_filled_and_restarts_no_other,

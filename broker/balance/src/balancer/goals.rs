@@ -173,8 +173,8 @@ impl Drafting<'_> {
             self.block(outage.clone(), PartitionList::default());
         } else if !stranded.is_empty() && self.gates.urgent.is_none() {
             let text = format!(
-                "Replicas on {} are lost, and no other broker can take them: each has one already, is cordoned, or would be more than \
-                 {limit} % full. Repair what has failed, or add a broker.",
+                "Replicas on {} are lost, and no other broker can take them: each has one already, is cordoned, has just failed a copy, or would \
+                 be more than {limit} % full. Repair what has failed, or add a broker.",
                 brokers(&lost)
             );
             self.block(text, stranded);

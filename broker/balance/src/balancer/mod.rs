@@ -52,6 +52,8 @@ pub struct BrokerState {
     pub rack: Option<String>,
     /// That of its registration. None if it is not running.
     pub epoch: Option<i64>,
+    /// When its process was started. None if it is not running.
+    pub started_ms: Option<i64>,
     pub is_member: bool,
     /// It is shutting down, or the other brokers avoid it.
     pub is_ill: bool,

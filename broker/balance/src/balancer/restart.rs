@@ -6,21 +6,25 @@ use super::meter::Speed;
 use super::presence::Standing;
 use super::survey::Survey;
 use crate::bounds::{LEADER_CHANGES_MAX, PERMIT_DURATION, URGENT_SETTLE, USED_PERMIT_DURATION};
-use crate::planner::{Move, Reason};
+use crate::planner::Move;
 use crate::stop::time_left;
 use crate::{Intent, PartitionState, Permit, TopicPartition};
 
-/// Notes the absent brokers that the `starting` moves replace. That note and a maintenance end once their broker has run well for a while.
+/// Notes the brokers that moves take replicas from, because one may miss the end of its move. That note and a maintenance end once their
+/// broker has run well for a while.
 pub(super) fn follow_returns(survey: &Survey<'_>, starting: &[Move], intent: &mut Intent) {
     let (seen, permitted) = (survey.seen, intent.permit.as_ref().map(|permit| permit.broker));
     let is_back = |id: i32| survey.presence.soundness(id, seen.now) >= seen.config.settle.max(URGENT_SETTLE);
     intent.maintenance.retain(|id, until| *until > seen.now_ms && (permitted == Some(*id) || !is_back(*id)));
     intent.replaced.retain(|id| seen.brokers.contains_key(id) && !is_back(*id));
-    for one in starting.iter().filter(|one| one.reason == Reason::Restore) {
-        intent
-            .replaced
-            .extend(one.from.iter().filter(|id| !one.to.contains(id) && survey.standing(**id).is_absent()));
-    }
+    let starting = starting.iter().flat_map(|one| one.from.iter().filter(|id| !one.to.contains(id)));
+    let running = seen.partitions.iter().filter(|one| one.reason.is_some());
+    let running =
+        running.flat_map(|one| one.replicas.iter().filter(|id| !one.future_replicas().contains(id)));
+    intent.replaced.extend(starting.chain(running));
+    let is_awaited =
+        |id: &i32| seen.brokers.get(id).is_some_and(|broker| broker.is_member && broker.epoch.is_none());
+    intent.stopped.retain(|id| permitted == Some(*id) || is_awaited(id));
 }
 
 /// Removes a permit that has expired, and that of a broker that has done its restart. That includes leading its partitions again, once it
@@ -28,19 +32,19 @@ pub(super) fn follow_returns(survey: &Survey<'_>, starting: &[Move], intent: &mu
 pub(super) fn follow_permit(survey: &Survey<'_>, intent: &mut Intent) -> Vec<TopicPartition> {
     let seen = survey.seen;
     intent.permit.take_if(|permit| permit.expires_ms <= seen.now_ms);
-    let Some(&Permit { broker: id, epoch: granted_epoch, expires_ms, .. }) = intent.permit.as_ref() else {
+    let Some(&Permit { broker: id, started_ms: granted_ms, expires_ms, .. }) = intent.permit.as_ref() else {
         return Vec::new();
     };
 
     let mut elect = Vec::new();
-    let is_over = match seen.brokers.get(&id).and_then(|broker| broker.epoch) {
+    let is_over = match seen.brokers.get(&id).and_then(|broker| broker.started_ms) {
         None if survey.replica_count(id) == 0 => true,
         None => {
             let age = PERMIT_DURATION.saturating_sub(time_left(expires_ms, seen.now_ms));
             survey.presence.absence(id, seen.now).min(age) >= USED_PERMIT_DURATION
         }
-        epoch
-            if epoch == granted_epoch
+        started_ms
+            if started_ms == granted_ms
                 || !matches!(survey.standing(id), Standing::Running | Standing::Older) =>
         {
             false

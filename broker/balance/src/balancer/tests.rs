@@ -103,7 +103,7 @@ fn a_new_controller_counts_absence_only_from_its_election_and_finishes_the_moves
 #[test]
 fn a_declared_maintenance_suspends_the_clock_and_expires() {
     let mut model = settled("----");
-    model.permit(StopRequest { broker: 0, caller: None, maintenance_seconds: 3600 });
+    model.permit(StopRequest { maintenance_seconds: 3600, ..StopRequest::default() });
     model.stop(0);
     model.run(minutes(58));
     assert!(model.started.is_empty() && model.status.brokers[0].state.starts_with("in maintenance"));
@@ -114,7 +114,7 @@ fn a_declared_maintenance_suspends_the_clock_and_expires() {
 #[test]
 fn a_maintenance_ends_when_its_broker_is_back_so_that_a_later_crash_is_healed() {
     let mut model = settled("----");
-    model.permit(StopRequest { broker: 0, caller: None, maintenance_seconds: 7200 });
+    model.permit(StopRequest { maintenance_seconds: 7200, ..StopRequest::default() });
     for (down, up) in [(30, 2), (30, 6)] {
         model.stop(0);
         model.run(minutes(down));
@@ -132,11 +132,54 @@ fn the_permit_of_a_broker_that_was_down_already_ends_after_a_minute_and_its_main
     let mut model = settled("----");
     model.stop(0);
     model.run(minutes(5));
-    model.permit(StopRequest { broker: 0, caller: None, maintenance_seconds: 3600 });
+    model.permit(StopRequest { maintenance_seconds: 3600, ..StopRequest::default() });
     model.round();
     assert!(model.intent.permit.is_some());
     model.run(minutes(2));
     assert!(model.intent.permit.is_none() && model.intent.maintenance.contains_key(&0));
+}
+
+#[test]
+fn a_broker_that_has_not_returned_from_its_stop_holds_the_rollout_although_it_is_replaced() {
+    let next = StopRequest { broker: 1, ..StopRequest::default() };
+    for goes_on in [|model: &mut Model| model.start(0), |model: &mut Model| assert!(model.intent.revoke(0))] {
+        let mut model = settled("-----");
+        model.permit(StopRequest::default());
+        model.stop(0);
+        model.run_until(|model| model.counts()[0] == 0);
+        model.fail_over();
+        model.run(minutes(20));
+        assert!(model.ask(&next).unwrap_err().starts_with("Broker 0 was stopped with a permit"));
+        goes_on(&mut model);
+        assert_eq!(model.ask(&next), Ok(()));
+    }
+}
+
+#[test]
+fn a_new_session_of_the_same_process_does_not_end_its_permit() {
+    let mut model = settled("----");
+    model.permit(StopRequest::default());
+    model.brokers[0].epoch = Some(7);
+    model.run(minutes(4));
+    assert!(model.ask(&StopRequest { broker: 1, ..StopRequest::default() }).is_err());
+}
+
+#[test]
+fn a_broker_that_has_lost_a_disk_or_misses_the_end_of_a_relief_may_delete_its_former_logs() {
+    let mut model = settled("----");
+    model.fail_disk(0, 4);
+    model.run(minutes(60));
+    assert_eq!(model.intent.replaced, [0].into());
+
+    let mut model = settled("-----");
+    model.fill_disk(1, 85);
+    model.run_until(Model::is_moving);
+    model.stop(1);
+    model.run(minutes(10));
+    assert_eq!(model.intent.replaced, [1].into());
+    model.start(1);
+    model.run(minutes(60));
+    assert_eq!(model.intent.replaced, [].into());
 }
 
 #[test]
@@ -181,7 +224,7 @@ fn a_rebalance_fills_no_disk_that_the_relief_would_empty_again() {
 #[test]
 fn a_maintenance_of_one_broker_does_not_stop_the_relief_of_another() {
     let mut model = settled("------");
-    model.permit(StopRequest { broker: 0, caller: None, maintenance_seconds: 36_000 });
+    model.permit(StopRequest { maintenance_seconds: 36_000, ..StopRequest::default() });
     model.stop(0);
     model.fill_disk(3, 82);
     model.run(minutes(10));

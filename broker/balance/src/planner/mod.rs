@@ -41,6 +41,11 @@ pub struct Broker {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Room {
     Bytes(u64),
+    /// On several disks, of which a replica has to fit on one.
+    Split {
+        bytes: u64,
+        each: u64,
+    },
     /// Not even an empty replica: the broker is cordoned or full.
     None,
 }
@@ -52,8 +57,17 @@ impl Room {
     pub fn after(self, bytes: u64) -> Room {
         match self {
             Room::Bytes(room) => room.checked_sub(bytes).map_or(Room::None, Room::Bytes),
+            Room::Split { bytes: room, each } => {
+                room.checked_sub(bytes).map_or(Room::None, |bytes| Room::Split { bytes, each })
+            }
             Room::None => Room::None,
         }
+    }
+
+    /// Whether one more replica fits, after the `incoming` bytes.
+    pub fn takes(self, incoming: u64, replica_bytes: u64) -> bool {
+        let is_too_large = matches!(self, Room::Split { each, .. } if replica_bytes > each);
+        !is_too_large && self.after(incoming + replica_bytes) != Room::None
     }
 }
 

@@ -116,7 +116,7 @@ impl<'a> Placement<'a> {
 
     /// Whether a broker lacks the item, and has room for it.
     pub(super) fn takes(&self, item: usize, to: usize) -> bool {
-        let fits = |bytes| self.rooms[to].after(self.incoming[to] + bytes) != Room::None;
+        let fits = |bytes| self.rooms[to].takes(self.incoming[to], bytes);
         !self.holders[item].contains(&to) && self.room_needed(item, to).is_none_or(fits)
     }
 

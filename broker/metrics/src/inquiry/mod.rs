@@ -135,7 +135,9 @@ impl Inquiries {
     }
 
     async fn command(self: &Rc<Self>, command: &Command) -> Option<Result<Vec<u8>, Refusal>> {
-        if matches!(command, Command::MayStop(_)) && self.broker.control_plane.is_controller() {
+        if matches!(command, Command::MayStop(request) if !request.keeps_etcd)
+            && self.broker.control_plane.is_controller()
+        {
             let doubt =
                 detached_call_on(self, CONTROLLER_SHARD, async |there: Rc<Inquiries>| there.etcd_doubt())
                     .await;
@@ -159,7 +161,7 @@ impl Inquiries {
         let up = health.members.len() - down.len();
         (!down.is_empty() && up <= health.members.len() / 2 + 1).then(|| {
             format!(
-                "etcd cannot lose another member: {} does not respond. Repair etcd first.",
+                "etcd cannot lose another member: {} does not respond. Repair etcd first, or ask with keeps-etcd if no member stops with this broker.",
                 down.join(" and ")
             )
         })

@@ -96,9 +96,8 @@ impl Surveyor {
 
     async fn forward_stop_requests(&self) {
         loop {
-            for (caller, reply) in self.metrics.stop_requests.next().await {
-                let request =
-                    StopRequest { broker: self.metadata.image().broker.id, caller, maintenance_seconds: 0 };
+            for (request, reply) in self.metrics.stop_requests.next().await {
+                let request = StopRequest { broker: self.metadata.image().broker.id, ..request };
                 let _unheard = reply.send(
                     self.inquiries.ask_controller(Command::MayStop(request), STOP_REQUEST_TIMEOUT).await,
                 );

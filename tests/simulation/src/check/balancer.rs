@@ -75,9 +75,12 @@ impl BalancerWatch {
             let Some(intent) = &intent else { panic!("{what} begins without an intent") };
             assert!(!intent.is_paused, "{what} begins during a pause");
             let is_restarting = intent.permit.as_ref().is_some_and(|permit| {
-                permit.epoch.is_some()
-                    && permit.epoch == nodes.registration(permit.broker)
-                    && permit.expires_ms > cluster.io.wall_clock_ms()
+                let registration = nodes.data(&path::broker(permit.broker));
+                let node =
+                    registration.and_then(|data| serde_json::from_slice::<serde_json::Value>(&data).ok());
+                permit.started_ms.zip(node).is_some_and(|(started_ms, node)| {
+                    node["timestamp"].as_str() == Some(&started_ms.to_string())
+                }) && permit.expires_ms > cluster.io.wall_clock_ms()
             });
             assert!(!is_restarting, "{what} begins during a rolling restart");
         }

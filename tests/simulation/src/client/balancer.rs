@@ -25,7 +25,7 @@ impl Client {
 
     /// Why a broker may not stop. None means yes.
     pub async fn may_stop(&mut self, broker: i32, caller: &str) -> Reply<Option<String>> {
-        let request = StopRequest { broker, caller: Some(caller.to_owned()), maintenance_seconds: 0 };
+        let request = StopRequest { broker, caller: Some(caller.to_owned()), ..StopRequest::default() };
         let response: StopResponse = self.command(Command::MayStop(request)).await?;
         Ok(response.refusal.map(|refusal| refusal.to_string()))
     }

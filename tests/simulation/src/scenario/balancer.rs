@@ -7,7 +7,7 @@ use thalweg_controller_model::EtcdFault;
 
 use super::Stage;
 use crate::check;
-use crate::client::Acks;
+use crate::client::{Acks, Resource};
 use crate::history::Partition;
 use crate::workload::{eventually, producer, rebalance};
 
@@ -133,12 +133,25 @@ pub async fn a_replaced_broker_keeps_a_log_whose_last_record_the_leader_lacks(mu
     assert_eq!(producer::write(&mut stage.client, &partition, Acks::Leader).await, Ok(()));
     stage.cluster.sleep_ms(200).await;
     stage.cluster.kill(1);
-    stage.unblock(1, 2);
     stage.wait_until_empty(1).await;
+    stage.unblock(1, 2);
     stage.write(&partition).await;
     stage.cluster.start(1);
     let is_kept = || stage.strays().iter().any(|(broker, name)| *broker == 1 && name.contains("t-0"));
     assert!(stage.cluster.within_ms(60_000, is_kept).await, "the log is not set aside");
+}
+
+pub async fn a_throttle_that_a_reassignment_has_left_does_not_hold_up_the_healing(mut stage: Stage) {
+    let partition = stage.partition(&[1, 2]).await;
+    for side in ["leader", "follower"] {
+        for (of, key, value) in [(Resource::Topic("t"), "replicas", "*"), (Resource::Brokers, "rate", "1")] {
+            let key = format!("{side}.replication.throttled.{key}");
+            assert_eq!(stage.client.alter_setting(2, of, &key, value).await, Ok(()));
+        }
+    }
+    stage.cluster.stop(1).await;
+    stage.wait_until_empty(1).await;
+    stage.write(&partition).await;
 }
 
 pub async fn a_rolling_restart_with_permits_keeps_the_minimum_and_copies_nothing(mut stage: Stage) {

@@ -94,6 +94,7 @@ scenarios! {
         balancer::a_dead_broker_is_replaced_across_a_failover_and_filled_again_with_the_fewest_copies => None,
         balancer::a_replaced_broker_keeps_a_log_whose_records_it_cannot_find_elsewhere => None,
         balancer::a_replaced_broker_keeps_a_log_whose_last_record_the_leader_lacks => None,
+        balancer::a_throttle_that_a_reassignment_has_left_does_not_hold_up_the_healing => None,
         balancer::a_rolling_restart_with_permits_keeps_the_minimum_and_copies_nothing => None,
         balancer::one_permit_outlasts_its_controller => None,
         balancer::no_broker_may_stop_right_after_another_has_crashed => None,

@@ -18,6 +18,7 @@ const DISK_BYTES: u64 = 100 * GIB;
 pub(super) struct Broker {
     rack: Option<String>,
     pub epoch: Option<i64>,
+    pub started_ms: Option<i64>,
     pub is_member: bool,
     pub is_ill: bool,
     pub is_silent: bool,
@@ -100,11 +101,12 @@ impl Model {
 
     pub(super) fn start(&mut self, id: usize) {
         self.brokers[id].epoch.get_or_insert(self.now.as_secs() as i64);
+        self.brokers[id].started_ms.get_or_insert(self.now.as_millis() as i64);
         self.brokers[id].is_member = true;
     }
 
     pub(super) fn stop(&mut self, id: usize) {
-        self.brokers[id].epoch = None;
+        (self.brokers[id].epoch, self.brokers[id].started_ms) = (None, None);
         self.partitions.iter_mut().for_each(|one| leave_isr(one, id as i32));
     }
 
@@ -123,9 +125,11 @@ impl Model {
     }
 
     pub(super) fn permit(&mut self, request: StopRequest) {
-        self.intent
-            .grant(&request, self.brokers[request.broker as usize].epoch, self.now.as_millis() as i64)
-            .unwrap();
+        self.ask(&request).unwrap();
+    }
+
+    pub(super) fn ask(&mut self, request: &StopRequest) -> Result<(), String> {
+        self.intent.grant(request, |id| self.brokers[id as usize].started_ms, self.now.as_millis() as i64)
     }
 
     fn bytes_on(&self, index: usize, id: i32) -> Option<u64> {
@@ -207,8 +211,8 @@ impl Model {
 
     pub(super) fn decide(&mut self) -> Decision {
         let state = |(id, broker): (usize, &Broker)| {
-            let Broker { rack, epoch, is_member, is_ill, .. } = broker.clone();
-            (id as i32, BrokerState { rack, epoch, is_member, is_ill, report: self.report(id) })
+            let Broker { rack, epoch, started_ms, is_member, is_ill, .. } = broker.clone();
+            (id as i32, BrokerState { rack, epoch, started_ms, is_member, is_ill, report: self.report(id) })
         };
         let seen = Observation {
             now: self.now,

@@ -38,6 +38,7 @@ impl State {
                 BrokerState {
                     rack,
                     epoch,
+                    started_ms: broker.node.timestamp.parse().ok().or(epoch),
                     is_member: members.contains_key(id),
                     is_ill,
                     ..BrokerState::default()

@@ -119,7 +119,7 @@ impl Term {
                 brokers(known.keys())
             )));
         };
-        if let Err(holder) = intent.grant(&request, epoch, io.wall_clock_ms()) {
+        if let Err(holder) = intent.grant(&request, |id| known.get(&id)?.started_ms, io.wall_clock_ms()) {
             return Ok(StopResponse::no(holder));
         }
         let is_sound = |other: i32| {
