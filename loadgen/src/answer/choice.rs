@@ -78,7 +78,10 @@ pub fn chosen<'t>(table: &'t Table<'t>, findings: &[Finding<'_>]) -> Option<&'t 
     // An average is more reliable than one point's figure, so the levels that are best on average come first.
     let favorites = |one: &Candidate<'_>| {
         let is_favorite = |found: &&Finding<'_>| {
-            found.verdict.winners().first() == Some(&found.study.factor.level_of(one.point))
+            // Partitions can be added later, and never removed.
+            let (winners, is_count) = (found.verdict.winners(), found.study.factor.names == ["partitions"]);
+            let favorite = if is_count { winners.iter().min() } else { winners.first() };
+            favorite == Some(&found.study.factor.level_of(one.point))
         };
         findings.iter().filter(is_favorite).count()
     };

@@ -28,7 +28,8 @@ pub fn unfinished(points: &[&Point], plan: &Plan) -> Option<String> {
 
 /// Says so if other programs have used so much of the machine of a sweep's own brokers that they may decide the answer.
 pub fn disturbance(points: &[&Point]) -> Option<String> {
-    const CORES_SHARE_MAX: f64 = 0.2;
+    /// The kernel's work for the brokers counts too, and takes up to a quarter of two cores.
+    const CORES_SHARE_MAX: f64 = 1.0 / 3.0;
     let share = |repeat: &Value| {
         let of_brokers = repeat["server_cpu_seconds"].as_f64()? / repeat["window_seconds"].as_f64()?;
         Some(

@@ -538,6 +538,10 @@ fn only_the_values_in_contention_get_more_repeats() {
         ["partitions=8", "partitions=64"]
     );
     assert_eq!(open(&[("partitions=1", 50.0), ("partitions=8", 100.0)]), [""; 0]);
+    assert_eq!(
+        pasted(&answer(&points(&[("partitions=1", 50.0), ("partitions=8", 99.0), ("partitions=64", 100.0)]))),
+        "--partitions 8"
+    );
     let noisy = ["partitions=1", "partitions=8"].map(|varied| point(varied, (100.0, 1.0), &[0.5, 1.0, 2.0]));
     assert_eq!(answer(&noisy).open_points.len(), 2);
 }

@@ -2,6 +2,7 @@
 
 import argparse
 import json
+import os
 import time
 from pathlib import Path
 from typing import Any
@@ -17,6 +18,8 @@ from system.kafka_metrics.exporter import scrape
 TOPIC, PARTITIONS, REPLICAS = "orders", 24, 3
 SHARE = REPLICAS / (BROKERS + 1)
 WARMUP_S = 2
+# The brokers' flushes of the first load would otherwise raise the p99 that the fill is compared with.
+SETTLE_S = 10
 PRELOAD_MB_S = 20
 COPIED_TARGET, P99_TARGET = 1.2, 2.0
 SETTINGS = ANY_DISK | {"min.insync.replicas": 2, "balancer.settle.ms": 1000, "metrics.kafka.names.enable": "true"}
@@ -78,6 +81,8 @@ def measure(options: argparse.Namespace, home: Path) -> str:
         produce(PRELOAD_MB_S, 0, options.megabytes / PRELOAD_MB_S)
         cluster.brokers[-1].start()
         cluster.await_isrs(PARTITIONS)
+        os.sync()
+        time.sleep(SETTLE_S)
         before_ms = p99_ms(produce(options.rate, WARMUP_S, options.seconds))
         stored, copied_before = traffic(cluster)
         seconds, during_ms = fill(cluster, options.rate)
