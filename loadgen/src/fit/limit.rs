@@ -6,13 +6,15 @@ use std::fmt;
 
 use serde::Serialize;
 
-use super::load::{BrokerLoad, DiskLoad, percent};
+use super::load::{BrokerLoad, DiskLoad, ShardLoad, percent};
 use crate::measured::Measured;
 use crate::screen::time;
 use crate::units::figure;
 
 /// Queues grow quickly beyond this share of the time.
 const SATURATED: f64 = 0.8;
+/// A shard that has to finish its work between two commits limits the rate from this share on.
+const SHARD_LIMITING: f64 = 0.6;
 /// A thread that waits for a core for less than this share has one to itself.
 const STARVED_MIN: f64 = 0.1;
 /// Commits also wait for the journal's space, which does not count as the time of a write.
@@ -121,6 +123,14 @@ impl Limit {
                 disk.occupied() >= DISK_OCCUPIED_MIN
             }
         };
+        let of_shard = |(broker, shard, load): (i32, usize, ShardLoad)| {
+            let mean = shards().map(|it| it.2.working).sum::<f64>() / shards().count() as f64;
+            Self::ShardCpu { broker, shard, working: load.working, mean }
+        };
+        let of_devices = disks.clone().filter_map(|it| it.2.busy).fold(SHARD_LIMITING, f64::max);
+        let busier_than_devices = shards()
+            .filter(|it| it.2.working + it.2.starved > of_devices)
+            .max_by(|a, b| a.2.working.total_cmp(&b.2.working));
         if seen.is_throttled {
             Self::Quota
         } else if is_rate_held && seen.consumer_busy.is_some_and(|busy| busy >= SATURATED) {
@@ -136,6 +146,8 @@ impl Limit {
             Self::BrokerCores { broker, starved: load.starved }
         } else if is_rate_held && seen.are_consumers_behind {
             Self::Consumers { busy: seen.consumer_busy }
+        } else if let Some(busiest) = busier_than_devices {
+            of_shard(busiest)
         } else if let Some((broker, index, load)) =
             disks.filter(|it| explains(&it.2)).max_by(|a, b| a.2.occupied().total_cmp(&b.2.occupied()))
         {
@@ -212,7 +224,6 @@ impl fmt::Display for Limit {
 
 #[cfg(test)]
 mod tests {
-    use super::super::load::ShardLoad;
     use super::*;
 
     /// Its disk always has a commit of 1 ms in flight.
@@ -232,14 +243,15 @@ mod tests {
 
     #[test]
     fn a_disk_is_the_limit_only_if_nothing_else_is() {
-        let [idle, busy, starved] =
-            [(0.3, 0.0), (0.9, 0.0), (0.5, 0.4)].map(|(working, starved)| broker(working, starved, 100.0));
+        let [idle, fairly_busy, busy, starved] = [(0.3, 0.0), (0.7, 0.05), (0.9, 0.0), (0.5, 0.4)]
+            .map(|(working, starved)| broker(working, starved, 100.0));
         let on = |brokers| Symptoms { brokers, generator: (0.2, 0.0), ..Symptoms::default() };
         let held = |brokers| Symptoms { is_rate_held: true, ..on(brokers) };
         for (seen, large_megabytes, kind) in [
             (on(&idle), 110.0, "disk_bytes"),
             (on(&idle), 200.0, "disk_writes"),
             (on(&busy), 0.0, "shard_cpu"),
+            (on(&fairly_busy), 200.0, "shard_cpu"),
             (on(&starved), 0.0, "broker_cores"),
             (Symptoms { generator: (0.3, 0.3), ..on(&starved) }, 0.0, "load_generator"),
             (Symptoms { generator: (0.95, 0.0), ..on(&busy) }, 0.0, "load_generator"),
