@@ -211,7 +211,8 @@ def a_broker_that_advertises_another_cluster_is_refused(work: Path, server: Serv
 def fit_reads_the_brokers_usage_and_names_slow_consumers(work: Path, server: Server) -> None:
     """One consumer processes 200 records a second, so the first rate that fails is near that."""
     command = [program("thalweg-loadgen"), "fit", "--bootstrap-server", server.bootstrap, "--json", str(work / "fit.json"),
-               *"--rate 120/s --retention 1h --partitions 2 --consumers 1 --processing-time 5ms --warmup 500ms --duration 2s".split()]
+               "--rate=120/s", "--retention=1h", "--partitions=2", "--consumers=1", "--processing-time=5ms", "--warmup=500ms",
+               "--duration=2s"]
     done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=300, check=False)
     expect(done.returncode != 2, done.stderr)
     answer = json.loads((work / "fit.json").read_text())["fit"]
@@ -225,7 +226,7 @@ def fit_reads_the_brokers_usage_and_names_slow_consumers(work: Path, server: Ser
 def a_sweeps_own_brokers_take_tls_and_a_login(work: Path, _server: Server) -> None:
     out = work / "secured"
     command = [program("thalweg-loadgen"), "sweep", "--server-bin", program("thalweg-server"), "--out", str(out), *BRIEF[:4],
-               *"--security-protocol SASL_SSL --shards 1 --rate 100/s --repeats 1".split()]
+               "--security-protocol=SASL_SSL", "--shards=1", "--rate=100/s", "--repeats=1"]
     done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=300, check=False)
     expect(done.returncode == 0, done.stdout + done.stderr)
     result = (out / "results/001-1.json").read_text()

@@ -81,7 +81,8 @@ def check_access(recipe: Recipe) -> None:
 
 def check_records(recipe: Recipe) -> None:
     """With a certificate that is issued later, after the servers' has been renewed."""
-    recipe.run("scripts/issue-certificate renew host3 ::1 && scripts/issue-certificate renew && scripts/issue-certificate client app")
+    recipe.run("scripts/issue-certificate renew host3 ::1 && scripts/issue-certificate renew")
+    recipe.run("scripts/issue-certificate client app")
     names = recipe.run("openssl x509 -in certificates/server/identity.pem -noout -ext subjectAltName")
     expect("a renewal keeps the names", "DNS:host1, DNS:host2, DNS:host3, IP Address:0:0:0:0:0:0:0:1\n" in names, names)
     topic, settings = "--bootstrap-server host2:9092 --topic events", "certificates/clients/app/client.properties"

@@ -135,11 +135,8 @@ impl Limit {
             Self::Quota
         } else if is_rate_held && seen.consumer_busy.is_some_and(|busy| busy >= SATURATED) {
             Self::Consumers { busy: seen.consumer_busy }
-        } else if let Some((broker, shard, load)) =
-            highest(shards(), |it| it.2.working).filter(|it| it.2.working > busy)
-        {
-            let mean = shards().map(|it| it.2.working).sum::<f64>() / shards().count() as f64;
-            Self::ShardCpu { broker, shard, working: load.working, mean }
+        } else if let Some(busiest) = highest(shards(), |it| it.2.working).filter(|it| it.2.working > busy) {
+            of_shard(busiest)
         } else if busy + starved >= SATURATED || starving.is_some() && starved > STARVED_MIN {
             Self::LoadGenerator { busy, starved }
         } else if let Some((broker, _, load)) = starving {
