@@ -141,7 +141,7 @@ fn values_that_are_as_good_are_all_named() {
         sentences(&found),
         ["Use 16 or 256 partitions: up to 34 % higher throughput than 1 partition."]
     );
-    assert!(pasted(&found).ends_with("--partitions 256"));
+    assert!(pasted(&found).ends_with("--partitions 16"), "partitions cannot be removed");
 }
 
 #[test]
