@@ -75,9 +75,12 @@ class Rig:
 
     def start(self) -> None:
         self.server.start()
-        # The metadata log is in the first directory, so the first topic goes to the second.
-        for topic in ["sound", "failing"]:
+        alter = (program("thalweg"), "configs", "--bootstrap-server", self.server.bootstrap, "--alter", "--broker", "0")
+        # Otherwise the place would depend on how full this machine's disk is.
+        for topic, avoided in [("sound", self.disk), ("failing", self.work)]:
+            run(*alter, "--add-config", f"cordoned.log.dirs={avoided / 'data'}")
             self.expect_writable(topic, "--create-topics")
+        run(*alter, "--delete-config", "cordoned.log.dirs")
         if not (self.disk / "data/failing-0").is_dir() or not (self.work / "data/sound-0").is_dir():
             raise HarnessError("the topics are not in the directories that this test expects")
 
