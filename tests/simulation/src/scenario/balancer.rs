@@ -109,6 +109,8 @@ pub async fn a_dead_broker_is_replaced_across_a_failover_and_filled_again_with_t
     );
     check::balancer_rests(&stage.cluster).await;
     assert_eq!(stage.cluster.balancer.copies.get() - before, held + stage.replicas_on(1));
+    // The leaders change after the last assignment, and the filling ends `balancer.settle.ms` after that.
+    stage.cluster.sleep_ms(3_000).await;
     assert_eq!(stage.status().await.phase, Phase::Steady);
     assert_eq!(stage.strays(), [], "its former logs are deleted");
 }
