@@ -91,7 +91,7 @@ fn measure_into<'o>(
         own.begin(&mut cluster, &topics)?;
         let mut results = Results::new(outputs, options, &traffic, access, target, own.clone());
         let _watch = match traffic.producers > 0 || options.lag.is_some() {
-            true => DiskWatch::start(&results.budget, &mut cluster, results.target.replication_factor)?,
+            true => DiskWatch::start(&results.budget, &mut cluster, &topics, &placed)?,
             false => None,
         };
         repeat(options, &traffic, placed, &mut cluster, interrupts, &mut results).map(|()| results)

@@ -230,12 +230,11 @@ def full(rig: Rig) -> None:
                     os.posix_fallocate(file.fileno(), os.fstat(file.fileno()).st_size, step)
     time.sleep(1)
     busy.discard()
-    # The load generator would stop by itself beside a full disk.
-    kcat = ["kcat", "-P", "-b", rig.server.bootstrap, "-X", "acks=all", "-X", "message.timeout.ms=5000", "-t"]
-    codes = [subprocess.run([*kcat, topic], input=b"record\n", capture_output=True, check=False).returncode
-             for topic in ("failing", "sound")]
-    if codes != [1, 0]:
-        raise HarnessError(f"only the topic on the sound disk should take a record, but kcat exited with {codes}")
+    # The load generator would stop by itself before it writes to a full disk.
+    kcat = ["kcat", "-P", "-b", rig.server.bootstrap, "-X", "acks=all", "-X", "message.timeout.ms=5000", "-t", "failing"]
+    if subprocess.run(kcat, input=b"record\n", capture_output=True, check=False).returncode != 1:
+        raise HarnessError("a record was acknowledged on a full disk")
+    rig.expect_writable("sound")
     filler.unlink()
     run("sync", "-f", rig.disk)
     deadline = time.monotonic() + DEADLINE_S

@@ -32,7 +32,7 @@ use crate::{report, sweep};
 use answer::Answer;
 use limit::{Limit, Symptoms};
 use load::BrokerLoad;
-use space::Space;
+use space::{Disks, Space};
 
 /// The headroom is found to within this fraction.
 const PRECISION: f64 = 0.1;
@@ -80,6 +80,14 @@ fn adapt(option: clap::Arg) -> clap::Arg {
         "partitions" => {
             option.default_value(None).required(true).help("Partitions of each of the application's topics")
         }
+        "topics" => option.help("Number of the application's topics"),
+        "topic_config" => option.help("A setting of the application's topics; sizes and times take units; may be repeated"),
+        "replication_factor" => option.help("Replication factor of the application's topics; 0 is the cluster's default"),
+        "max_bytes" => option.help(
+            "End the search once all probes have written this many bytes of batches. A probe also stops before it fills the disk \
+             of a broker that reports its free space",
+        ),
+        "json" => option.help("Write the result of the application's rate as JSON, with the answer in its field `fit`"),
         "warmup" => option.default_value("2s"),
         "duration" => option.default_value("10s").help("Duration of each probe"),
         "drain" => option.default_value("5s"),
@@ -170,9 +178,7 @@ pub fn fit(options: &FitOptions) -> Result<Verdict, RunError> {
     let interrupts = Interrupts::catch()?;
     let mut cluster = Cluster::new(&run.bootstrap_server, Some(&interrupts), access.clone());
     let brokers = cluster.running_brokers()?;
-    let disks = Vec::from_iter(
-        brokers.iter().map(|(id, address)| (*id, cluster.log_dirs(*address).unwrap_or_default())),
-    );
+    let disks = Vec::from_iter(brokers.iter().map(|(id, address)| Disks::of(&mut cluster, *id, *address)));
     let mut prober = Prober { options: run.clone(), access, interrupts: &interrupts, brokers };
 
     let mut search =

@@ -1,22 +1,65 @@
 //! The disk space that a retention takes.
 
+use std::collections::BTreeMap;
 use std::fmt;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use serde::Serialize;
 
+use crate::cluster::Cluster;
 use crate::gate::Verdict;
 use crate::measured::Measured;
 use crate::units::decimal_size;
-use crate::wire::log_dirs::LogDir;
 
 /// Thalweg's balancer relieves a disk that is fuller.
 const USABLE_SHARE: f64 = 0.8;
 /// The defaults of `segment.bytes` and `segment.ms`, for a user who may not read them.
 const SEGMENT_BYTES: f64 = (1 << 30) as f64;
 const SEGMENT_MS: f64 = 604_800_000.0;
-/// Directories of equal size whose free bytes differ by less are taken for one file system.
-const SAME_FILE_SYSTEM_BYTES: u64 = 16 << 20;
+
+/// The file systems of one broker.
+pub struct Disks {
+    broker: i32,
+    host: IpAddr,
+    /// The free and the total bytes of each.
+    spaces: Vec<(u64, u64)>,
+    /// Thalweg reports each file system once. Kafka reports directories, which may share one.
+    are_distinct: bool,
+}
+
+impl Disks {
+    pub fn of(cluster: &mut Cluster<'_>, broker: i32, address: SocketAddr) -> Self {
+        let usage = cluster.usage(address).ok().flatten();
+        let spaces = match &usage {
+            Some(usage) => usage.disks.iter().filter_map(|disk| disk.space).collect(),
+            None => {
+                let dirs = cluster.log_dirs(address, &[]).unwrap_or_default();
+                dirs.iter().map(|dir| (dir.free_bytes, dir.total_bytes)).collect()
+            }
+        };
+        Self { broker, host: address.ip(), spaces, are_distinct: usage.is_some() }
+    }
+
+    /// The least and the most that the broker can take. Disks of equal size on one host may be the same.
+    fn room(&self, all: &[Self]) -> Option<[f64; 2]> {
+        let mut by_size = BTreeMap::<u64, Vec<f64>>::new();
+        for (free, total) in &self.spaces {
+            let room = (*free as f64 - *total as f64 * (1.0 - USABLE_SHARE)).max(0.0);
+            by_size.entry(*total).or_default().push(room);
+        }
+        let bounds = by_size.iter().map(|(total, rooms)| {
+            let is_sharing = |other: &&Self| {
+                (other.host == self.host || other.host.is_loopback() && self.host.is_loopback())
+                    && other.spaces.iter().any(|space| space.1 == *total)
+            };
+            let most = rooms.iter().sum();
+            let own = if self.are_distinct { most } else { rooms.iter().copied().fold(0.0, f64::max) };
+            [own / all.iter().filter(is_sharing).count() as f64, most]
+        });
+        bounds.reduce(|a, b| [a[0] + b[0], a[1] + b[1]])
+    }
+}
 
 /// All sizes are in bytes, and include the replicas.
 #[derive(Debug, Serialize)]
@@ -31,10 +74,12 @@ pub struct Space {
     per_broker: f64,
     /// The broker that has the least room, and that room.
     least_room: Option<(i32, f64)>,
+    /// The same if disks of equal size on one host are one disk.
+    least_shared_room: Option<(i32, f64)>,
 }
 
 impl Space {
-    pub fn of(measured: &Measured, retention: Duration, disks: &[(i32, Vec<LogDir>)]) -> Self {
+    pub fn of(measured: &Measured, retention: Duration, disks: &[Disks]) -> Self {
         let (target, record) = (
             &measured.target,
             measured.batching().map_or(0.0, |it| it.bytes_per_batch / it.records_per_batch),
@@ -49,9 +94,14 @@ impl Space {
             [rate * retention.as_secs_f64(), segments].map(|bytes| bytes * replicas as f64);
         let all_replicas = (target.partitions * replicas).max(1);
         let fullest_share = all_replicas.div_ceil(disks.len().max(1)) as f64 / all_replicas as f64;
-        let rooms =
-            disks.iter().map(|(broker, dirs)| Some((*broker, room(dirs)?))).collect::<Option<Vec<_>>>();
-        let least_room = rooms.into_iter().flatten().min_by(|a, b| a.1.total_cmp(&b.1));
+        let rooms = disks.iter().map(|one| Some((one.broker, one.room(disks)?))).collect::<Option<Vec<_>>>();
+        let [least_shared_room, least_room] = [0, 1].map(|bound| {
+            rooms
+                .iter()
+                .flatten()
+                .map(|(broker, room)| (*broker, room[bound]))
+                .min_by(|a, b| a.1.total_cmp(&b.1))
+        });
         Self {
             replication_factor: replicas,
             record,
@@ -59,6 +109,7 @@ impl Space {
             slack,
             per_broker: (retained + slack) * fullest_share,
             least_room,
+            least_shared_room,
         }
     }
 
@@ -75,19 +126,20 @@ impl Space {
             decimal_size(room),
             USABLE_SHARE * 100.0
         );
-        ((self.per_broker <= room).into(), text)
+        match self
+            .least_shared_room
+            .filter(|(_, shared)| *shared < self.per_broker && self.per_broker <= room)
+        {
+            Some((broker, shared)) => (
+                Verdict::Undecided,
+                format!(
+                    "{text}; but broker {broker} can take only {} if the equally large disks of its host are one disk",
+                    decimal_size(shared)
+                ),
+            ),
+            None => ((self.per_broker <= room).into(), text),
+        }
     }
-}
-
-/// `None` without a directory.
-fn room(dirs: &[LogDir]) -> Option<f64> {
-    let mut spaces = Vec::from_iter(dirs.iter().map(|dir| (dir.total_bytes, dir.free_bytes)));
-    spaces.sort_unstable();
-    spaces.dedup_by(|next, kept| next.0 == kept.0 && next.1 - kept.1 < SAME_FILE_SYSTEM_BYTES);
-    spaces
-        .into_iter()
-        .map(|(total, free)| (free as f64 - total as f64 * (1.0 - USABLE_SHARE)).max(0.0))
-        .reduce(|a, b| a + b)
 }
 
 impl fmt::Display for Space {
@@ -124,18 +176,32 @@ mod tests {
             stats.window_acked_requests,
         ) = (5000, 10, 2, 2);
         measured.offered_records_per_second = Some(1000.0);
-        let space = |free_bytes| {
-            let dir = || LogDir { path: String::new(), total_bytes: 100_000_000, free_bytes };
-            Space::of(
-                &measured,
-                Duration::from_secs(100),
-                &[1, 2, 3].map(|broker| (broker, vec![dir(), dir()])),
-            )
+        let space = |disks: [Disks; 3]| Space::of(&measured, Duration::from_secs(100), &disks);
+        let apart = |free, count, are_distinct| {
+            space([1, 2, 3].map(|broker| Disks {
+                broker,
+                host: [10, 0, 0, broker as u8].into(),
+                spaces: vec![(free, 100_000_000); count],
+                are_distinct,
+            }))
         };
-        assert_eq!([space(0).retained, space(0).slack, space(0).per_broker.round()], [150e6, 12e6, 54e6]);
-        assert_eq!(
-            [75_000_000, 73_000_000].map(|free| space(free).check().0),
-            [Verdict::Pass, Verdict::Fail]
-        );
+        let empty = apart(0, 1, true);
+        assert_eq!([empty.retained, empty.slack, empty.per_broker.round()], [150e6, 12e6, 54e6]);
+        let on_one_host = [1, 2, 3].map(|broker| Disks {
+            broker,
+            host: [127, 0, 0, broker as u8].into(),
+            spaces: vec![(75_000_000, 100_000_000)],
+            are_distinct: true,
+        });
+        for (space, verdict) in [
+            (apart(75_000_000, 1, true), Verdict::Pass),
+            (apart(73_000_000, 1, true), Verdict::Fail),
+            (apart(48_000_000, 2, true), Verdict::Pass),
+            (apart(48_000_000, 2, false), Verdict::Undecided),
+            (apart(46_000_000, 2, false), Verdict::Fail),
+            (space(on_one_host), Verdict::Undecided),
+        ] {
+            assert_eq!(space.check().0, verdict, "{space:?}");
+        }
     }
 }

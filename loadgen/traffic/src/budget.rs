@@ -3,18 +3,20 @@
 //! A thread asks the brokers for their free space, and sets the limit ahead of the producers. They check it themselves, because a small
 //! disk can fill between two requests.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::time::Duration;
 
-use crate::cluster::{Cluster, ClusterError};
+use crate::cluster::{Cluster, ClusterError, Placed};
 use crate::units::decimal_size;
 use crate::wire;
 use crate::wire::log_dirs::LogDir;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Only one request in this many names the partitions, because its response is large.
+const POLLS_PER_LOCATION: u64 = 20;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Thalweg writes a record to its journal, and then to its segment.
 const COPIES_PER_REPLICA: u64 = 2;
@@ -85,18 +87,25 @@ impl DiskWatch {
     pub fn start(
         budget: &Arc<Budget>,
         control: &mut Cluster<'_>,
-        replicas: usize,
+        topics: &[String],
+        placed: &[Placed],
     ) -> io::Result<Option<Self>> {
         if control.check_versions(&[wire::DESCRIBE_LOG_DIRS]).is_err() {
             return Ok(None);
         }
         let cluster =
             Cluster::new(control.bootstrap(), None, control.access().clone()).with_timeout(RESPONSE_TIMEOUT);
+        let mut partitions = Vec::from_iter(topics.iter().map(|name| (name.clone(), Vec::new())));
+        placed.iter().for_each(|one| partitions[one.topic].1.push(one.partition));
         let mut watcher = Watcher {
             budget: budget.clone(),
             cluster,
-            replicas: replicas.max(1) as u64,
+            partitions,
+            replicas: placed.iter().map(|one| one.replicas).sum(),
+            replication_factor: placed.iter().map(|one| one.replicas as u64).fold(1, u64::max),
             reserves: HashMap::new(),
+            unused: HashSet::new(),
+            polls: 0,
         };
         if watcher.update().is_ok_and(|is_known| !is_known) {
             return Ok(None);
@@ -115,10 +124,16 @@ impl DiskWatch {
 struct Watcher {
     budget: Arc<Budget>,
     cluster: Cluster<'static>,
-    /// All replicas count against each disk, because brokers may share one.
-    replicas: u64,
+    partitions: Vec<(String, Vec<i32>)>,
+    /// Of all partitions.
+    replicas: usize,
+    /// All copies of a record count against each disk, because brokers may share one.
+    replication_factor: u64,
     /// By broker and path.
     reserves: HashMap<(i32, String), u64>,
+    /// The directories that have none of the replicas. It is empty unless every replica was found elsewhere.
+    unused: HashSet<(i32, String)>,
+    polls: u64,
 }
 
 impl Watcher {
@@ -126,8 +141,10 @@ impl Watcher {
     fn update(&mut self) -> Result<bool, ClusterError> {
         let written = self.budget.written.load(Ordering::Relaxed);
         let (mut rooms, mut outcome) = (Vec::new(), Ok(false));
+        let is_locating = self.polls.is_multiple_of(POLLS_PER_LOCATION);
+        let named = if is_locating { &self.partitions[..] } else { &[] };
         for (broker, address) in self.cluster.running_brokers()? {
-            let dirs = self.cluster.log_dirs(address).unwrap_or_else(|error| {
+            let dirs = self.cluster.log_dirs(address, named).unwrap_or_else(|error| {
                 outcome = Err(error);
                 Vec::new()
             });
@@ -137,10 +154,18 @@ impl Watcher {
                 rooms.push((dir.free_bytes.saturating_sub(kept), broker, dir));
             }
         }
+        self.polls += 1;
+        if is_locating {
+            let are_all_found =
+                rooms.iter().map(|(.., dir)| dir.replicas).sum::<usize>() >= self.replicas.max(1);
+            let unused = rooms.iter().filter(|(.., dir)| are_all_found && dir.replicas == 0);
+            self.unused = unused.map(|(_, broker, dir)| (*broker, dir.path.clone())).collect();
+        }
+        rooms.retain(|(_, broker, dir)| !self.unused.contains(&(*broker, dir.path.clone())));
         let Some((room, broker, dir)) = rooms.into_iter().min_by_key(|(room, ..)| *room) else {
             return outcome;
         };
-        let limit = written.saturating_add(room / self.replicas / COPIES_PER_REPLICA);
+        let limit = written.saturating_add(room / self.replication_factor / COPIES_PER_REPLICA);
         *self.budget.fullest.lock().unwrap_or_else(PoisonError::into_inner) = Some((broker, dir));
         self.budget.limit.store(limit.min(self.budget.bytes_max), Ordering::Relaxed);
         Ok(true)
@@ -161,7 +186,7 @@ mod tests {
         let budget = Budget::new(Some(1000));
         assert!(!budget.spend(999) && budget.failure().is_none());
         *budget.fullest.lock().unwrap() =
-            Some((7, LogDir { path: "/data".into(), total_bytes: 9, free_bytes: 1 }));
+            Some((7, LogDir { path: "/data".into(), total_bytes: 9, free_bytes: 1, replicas: 0 }));
         budget.limit.store(999, Ordering::Relaxed);
         assert!(budget.spend(0) && budget.failure().unwrap().contains("/data on broker 7 is almost full"));
         assert!(budget.spend(1) && budget.failure().unwrap().contains("--max-bytes"));

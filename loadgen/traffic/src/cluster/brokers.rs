@@ -19,8 +19,17 @@ impl Cluster<'_> {
             .collect())
     }
 
-    pub fn log_dirs(&mut self, broker: SocketAddr) -> Result<Vec<LogDir>, ClusterError> {
-        self.call(broker, DESCRIBE_LOG_DIRS, log_dirs::request, log_dirs::response)
+    pub fn log_dirs(
+        &mut self,
+        broker: SocketAddr,
+        topics: &[(String, Vec<i32>)],
+    ) -> Result<Vec<LogDir>, ClusterError> {
+        self.call(
+            broker,
+            DESCRIBE_LOG_DIRS,
+            |correlation| log_dirs::request(correlation, topics),
+            log_dirs::response,
+        )
     }
 
     pub fn usage(&mut self, broker: SocketAddr) -> Result<Option<Usage>, ClusterError> {

@@ -31,6 +31,8 @@ pub struct Shard {
 
 #[derive(Debug, Clone, Deserialize)]
 pub struct Disk {
+    /// The free and the total bytes of its file system.
+    pub space: Option<(u64, u64)>,
     /// The durable writes that acknowledgements have waited for.
     pub commits: f64,
     pub commit_seconds: f64,
