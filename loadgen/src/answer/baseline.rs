@@ -73,11 +73,12 @@ impl Baseline {
     }
 }
 
-/// The answer for settings of which none is advised.
+/// The answer for settings of which none is advised. The verdict on thread counts that share cores says that itself.
 pub(super) fn unchanged(findings: &[Finding<'_>]) -> Option<String> {
     let is_kept = |found: &&Finding<'_>| {
         found.study.factor.names.iter().all(|name| parameter::has_current_value(name))
             && found.effect.sentence.kind != sentence::Kind::Depends
+            && !found.study.factor.shares_cores
     };
     let titles = Vec::from_iter(findings.iter().filter(is_kept).map(|found| found.study.factor.title()));
     (!titles.is_empty())

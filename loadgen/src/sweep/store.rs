@@ -53,8 +53,8 @@ impl Store {
         store.check_owner(there.as_ref())?;
         let Some(there) = there.filter(|_| !fresh) else { return Ok(store) };
         let mut names = differing(&there, &store.plan);
-        let is_kept = |old: &Point| points.iter().any(|point| point.id == old.id && is_same(point, old));
-        if planned(&there).is_some_and(|old| old.iter().all(is_kept)) {
+        let new = ids(points);
+        if planned(&there).is_some_and(|old| old.iter().all(|old| new.get(&key(old)) == Some(&&old.id))) {
             names.retain(|name| *name != "points");
         }
         store.is_resumed = names.is_empty();
@@ -97,8 +97,11 @@ impl Store {
             self.read_plan()?.as_ref().and_then(planned).unwrap_or_default(),
             planned(&self.plan).unwrap_or_default(),
         );
+        let old = BTreeMap::from_iter(old.iter().map(|point| (&point.id, point)));
         let renamed = BTreeMap::from_iter(
-            new.iter().filter(|point| !old.contains(point)).map(|point| (point.id.as_str(), &point.varied)),
+            new.iter()
+                .filter(|point| old.get(&point.id) != Some(point))
+                .map(|point| (point.id.as_str(), &point.varied)),
         );
         for path in self.results() {
             if let Some(varied) = point_id(&path).and_then(|id| renamed.get(id))
@@ -230,17 +233,22 @@ fn planned(plan: &Value) -> Option<Vec<Point>> {
     serde_json::from_value(plan["points"].clone()).ok()
 }
 
-fn is_same(one: &Point, other: &Point) -> bool {
-    (&one.table, &one.settings) == (&other.table, &other.settings)
+/// What makes two points the same, whatever their ids and names are.
+type Key<'p> = (&'p String, &'p BTreeMap<String, String>);
+
+fn key(point: &Point) -> Key<'_> {
+    (&point.table, &point.settings)
+}
+
+fn ids(points: &[Point]) -> BTreeMap<Key<'_>, &String> {
+    points.iter().map(|point| (key(point), &point.id)).collect()
 }
 
 /// If `points` include all of the sweep in `directory`, those keep their ids, and so their results.
 pub fn keep_ids(directory: &Path, points: &mut [Point]) {
     let old = read(&directory.join(PLAN_FILE)).as_ref().and_then(planned).unwrap_or_default();
-    let ids = BTreeMap::from_iter(old.iter().map(|point| ((&point.table, &point.settings), &point.id)));
-    let known = Vec::from_iter(
-        points.iter().map(|point| ids.get(&(&point.table, &point.settings)).map(|id| id.to_string())),
-    );
+    let ids = ids(&old);
+    let known = Vec::from_iter(points.iter().map(|point| ids.get(&key(point)).map(|id| id.to_string())));
     if known.iter().flatten().count() == old.len() {
         let mut count = old.len();
         for (point, id) in points.iter_mut().zip(known) {
