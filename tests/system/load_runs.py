@@ -236,6 +236,24 @@ def a_sweeps_own_brokers_take_tls_and_a_login(work: Path, _server: Server) -> No
     expect(password not in result + (out / "report.html").read_text(), "the password is in the results")
 
 
+def an_expired_session_is_renewed_without_a_search_for_leaders(work: Path, _server: Server) -> None:
+    login = "org.apache.kafka.common.security.plain.PlainLoginModule required"
+    secured = Server(work / "expiring", work / "expiring.log", {
+        "num.shards": "1", "listener.security.protocol.map": "PLAINTEXT:SASL_PLAINTEXT", "connections.max.reauth.ms": "1000",
+        "sasl.enabled.mechanisms": "PLAIN", "sasl.mechanism.inter.broker.protocol": "PLAIN",
+        "listener.name.plaintext.plain.sasl.jaas.config": f'{login} user_a="b";'})
+    client = work / "expiring.properties"
+    client.write_text(f'security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config={login} username="a" password="b";')
+    try:
+        secured.start()
+        result = measure(secured.bootstrap, work / "load.log", work / "expiring.json", "--create-topics", "--command-config", client,
+                         "--idempotent", "--verify", "--rate", "200/s", "--warmup", "0s", "--duration", "3s", timeout_s=180)["result"]
+    finally:
+        secured.discard()
+    causes = {cause for pause in result["pauses"]["list"] for cause in pause["causes"]}
+    expect("session expired" in causes and result["audit"]["lost"] == 0, f"{result['pauses']}")
+
+
 def main() -> None:
     if len(sys.argv) != 2:
         sys.exit(__doc__)
@@ -252,6 +270,7 @@ def main() -> None:
                       an_application_that_joins_the_group_gets_its_records, a_sample_whose_values_repeat_in_a_batch_is_named,
                       a_sweep_stops_before_a_running_brokers_disk_is_full,
                       fit_reads_the_brokers_usage_and_names_slow_consumers, a_sweeps_own_brokers_take_tls_and_a_login,
+                      an_expired_session_is_renewed_without_a_search_for_leaders,
                       a_topic_stays_if_anyone_else_wrote_to_it_at_any_time, a_broker_that_advertises_another_cluster_is_refused):
             check(work, server)
             print(f"ok {check.__name__}", flush=True)

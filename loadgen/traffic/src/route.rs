@@ -29,6 +29,8 @@ pub enum Cause {
     /// A retriable Kafka error code.
     Refused(i16),
     Disconnected(io::Error),
+    /// The broker has closed a connection whose login was too old.
+    SessionExpired,
     Leaderless,
     /// The broker keeps the connection open but does not serve it, and another one leads now.
     Replaced,
@@ -39,6 +41,7 @@ impl Cause {
         match self {
             Self::Refused(code) => error::name(*code),
             Self::Disconnected(_) => "connection lost",
+            Self::SessionExpired => "session expired",
             Self::Leaderless => "no leader",
             Self::Replaced => "leader unresponsive",
         }
@@ -106,6 +109,8 @@ pub struct Router {
     leaders: RefCell<Vec<SocketAddr>>,
     /// Index into [`Stats::stops`] while the client waits for a leader.
     stop: Cell<Option<usize>>,
+    /// When the client last began to connect.
+    opened_ns: Cell<u64>,
 }
 
 impl Router {
@@ -113,7 +118,8 @@ impl Router {
         let known = plan.leaders.of(partitions).into_iter().zip(partitions);
         let leaders =
             RefCell::new(known.map(|(known, i)| known.unwrap_or(plan.placed[*i as usize].leader)).collect());
-        Self { plan, stats, client, partitions: partitions.to_vec(), leaders, stop: Cell::new(None) }
+        let (stop, opened_ns) = Default::default();
+        Self { plan, stats, client, partitions: partitions.to_vec(), leaders, stop, opened_ns }
     }
 
     /// Opens the first route, to the leaders that were known at the start.
@@ -123,6 +129,7 @@ impl Router {
     }
 
     async fn open(&self, leaders: &[SocketAddr]) -> Result<Route, (Vec<u32>, io::Error)> {
+        self.opened_ns.set(self.plan.clock.now());
         let mut slots: BTreeMap<SocketAddr, Vec<usize>> = BTreeMap::new();
         leaders.iter().enumerate().for_each(|(slot, leader)| slots.entry(*leader).or_default().push(slot));
         let (mut links, mut link_of) = (Vec::new(), vec![0; leaders.len()]);
@@ -152,14 +159,24 @@ impl Router {
             if !has_work() {
                 return Ok(None);
             }
-            self.pause(&disruption);
-            leaders.refresh().await;
-            self.unless_fatal(disruption, leaders.is_reachable())?;
+            if matches!(disruption.cause, Cause::Disconnected(_)) && self.has_session_expired() {
+                // The leaders are the same, and a backoff would count in the latencies.
+                self.pause(&Disruption { cause: Cause::SessionExpired, ..disruption });
+            } else {
+                self.pause(&disruption);
+                leaders.refresh().await;
+                self.unless_fatal(disruption, leaders.is_reachable())?;
+            }
             match self.follow().await {
                 Ok(route) => return Ok(Some(route)),
                 Err(next) => disruption = next,
             }
         }
+    }
+
+    fn has_session_expired(&self) -> bool {
+        let age = Duration::from_nanos(self.plan.clock.now() - self.opened_ns.get());
+        self.plan.access.lifetime().is_some_and(|lifetime| age >= lifetime)
     }
 
     fn unless_fatal(&self, disruption: Disruption, can_fail_over: bool) -> io::Result<Disruption> {
