@@ -117,7 +117,8 @@ fn connections(out: &mut Exposition, view: &View<'_>) {
     let sum = |of: fn(&Counters) -> u64| -> u64 {
         view.source.shards.iter().map(|shard| of(&shard.counters)).sum()
     };
-    let received = sum(|counters| counters.received_bytes.get());
+    // A follower receives its records on a connection of its own.
+    let received = sum(|counters| counters.received_bytes.get()) + view.sum(|sample| sample.replicated_bytes);
     out.counter("thalweg_received_bytes_total", "Bytes received from clients and other brokers.", received);
     let sent = sum(|counters| counters.sent_bytes.get());
     out.counter("thalweg_sent_bytes_total", "Bytes sent to clients and other brokers.", sent);

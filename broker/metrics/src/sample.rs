@@ -34,6 +34,8 @@ pub(crate) struct Sample {
     pub certificates: Vec<(String, std::ops::Range<i64>)>,
     /// The bytes of unsent responses.
     pub unsent_bytes: usize,
+    /// The record bytes that followers have fetched.
+    pub replicated_bytes: u64,
     pub zero_copy: ZeroCopyStats,
     pub stalls: Stalls,
     pub cross_shard_calls: u64,

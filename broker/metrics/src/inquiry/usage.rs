@@ -51,7 +51,8 @@ async fn of_shard(there: Rc<Inquiries>) -> (ShardUsage, [u64; 2], Vec<(u64, Disk
             DiskUsage { space, commits: commits.count(), commit_seconds, device: None },
         ));
     }
-    let bytes = [metrics.counters.received_bytes.get(), metrics.counters.sent_bytes.get()];
+    let replicated = there.broker.replicas.totals().fetched_bytes;
+    let bytes = [metrics.counters.received_bytes.get() + replicated, metrics.counters.sent_bytes.get()];
     (ShardUsage { working_seconds, starved_seconds: starved.as_secs_f64() }, bytes, disks)
 }
 

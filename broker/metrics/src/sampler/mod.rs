@@ -86,6 +86,7 @@ pub(crate) async fn take_sample(sampler: &Sampler) -> Sample {
         cache_bytes: sampler.shard.storage.cache_bytes(),
         cache_hits_and_misses: sampler.shard.storage.cache_hits_and_misses(),
         cold: sampler.shard.storage.cold_totals(),
+        replicated_bytes: sampler.replicas.totals().fetched_bytes,
         directories: directories(sampler),
         partitions,
         traffic: traffic.sums(),
