@@ -81,6 +81,11 @@ pub enum Limit {
         broker: i32,
         index: usize,
         load: DiskLoad,
+        /// Its commits are too quick for the latency, which only a queue before the disk would explain.
+        #[serde(skip)]
+        is_suspected: bool,
+        #[serde(skip)]
+        is_rate_held: bool,
     },
     DiskWrites {
         broker: i32,
@@ -145,10 +150,11 @@ impl Limit {
             Self::Consumers { busy: seen.consumer_busy }
         } else if let Some(busiest) = busier_than_devices {
             of_shard(busiest)
-        } else if let Some((broker, index, load)) =
-            disks.filter(|it| explains(&it.2)).max_by(|a, b| a.2.occupied().total_cmp(&b.2.occupied()))
+        } else if let Some((broker, index, load)) = disks
+            .filter(|it| explains(&it.2) || it.2.occupied() >= DISK_OCCUPIED_MIN)
+            .max_by(|a, b| a.2.occupied().total_cmp(&b.2.occupied()))
         {
-            Self::Disk { broker, index, load }
+            Self::Disk { broker, index, load, is_suspected: !explains(&load), is_rate_held }
         } else {
             Self::Unknown { has_usage: !seen.brokers.is_empty(), is_rate_held }
         }
@@ -156,14 +162,19 @@ impl Limit {
 
     /// Tells a disk's writes from its bytes, by the brokers' load with `large` batches.
     pub fn beside(self, large: &[BrokerLoad]) -> Self {
-        let Self::Disk { broker, index, load } = self else { return self };
-        let with_large =
-            large.iter().find(|one| one.broker == broker).and_then(|one| one.disks.get(index)?.written_bytes);
-        match load.written_bytes.zip(with_large) {
-            Some((bytes, large_batch_bytes)) if large_batch_bytes >= bytes * LARGE_WRITE_GAIN => {
-                Self::DiskWrites { broker, load, large_batch_bytes }
+        let Self::Disk { broker, index, load, is_suspected, is_rate_held } = self else { return self };
+        let large = large.iter().find(|one| one.broker == broker).and_then(|one| one.disks.get(index));
+        let elsewhere = Self::Unknown { has_usage: true, is_rate_held };
+        match load.written_bytes.zip(large.and_then(|large| large.written_bytes)) {
+            Some((bytes, large_batch_bytes)) if large_batch_bytes < bytes * LARGE_WRITE_GAIN => {
+                // Behind a slow network, the disk gets no more with large batches either, but is then idle.
+                match large.is_some_and(|large| large.occupied() >= DISK_OCCUPIED_MIN) {
+                    true => Self::DiskBytes { broker, load, large_batch_bytes },
+                    false => Self::Unknown { has_usage: true, is_rate_held: false },
+                }
             }
-            Some((_, large_batch_bytes)) => Self::DiskBytes { broker, load, large_batch_bytes },
+            _ if is_suspected => elsewhere,
+            Some((_, large_batch_bytes)) => Self::DiskWrites { broker, load, large_batch_bytes },
             None => self,
         }
     }
@@ -256,11 +267,15 @@ mod tests {
             (Symptoms { are_consumers_behind: true, ..held(&idle) }, 0.0, "consumers"),
             (Symptoms { is_throttled: true, ..on(&idle) }, 0.0, "quota"),
             (Symptoms { p99_us: 5e3, ..held(&idle) }, 200.0, "disk_writes"),
-            (Symptoms { p99_us: 50e3, ..held(&idle) }, 0.0, "unknown"),
+            (Symptoms { p99_us: 50e3, ..held(&idle) }, 200.0, "unknown"),
+            (Symptoms { p99_us: 50e3, ..held(&idle) }, 101.0, "disk_bytes"),
             (on(&[]), 0.0, "unknown"),
         ] {
             let limit = Limit::of(&seen).beside(&broker(0.0, 0.0, large_megabytes));
             assert_eq!(serde_json::json!(limit)["kind"], kind, "{seen:?}");
         }
+        let mut behind_a_slow_network = broker(0.0, 0.0, 100.0);
+        behind_a_slow_network[0].disks[0].commits = 100.0;
+        assert!(matches!(Limit::of(&on(&idle)).beside(&behind_a_slow_network), Limit::Unknown { .. }));
     }
 }

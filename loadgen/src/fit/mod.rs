@@ -4,6 +4,7 @@
 //! its own, during which `load` watches the brokers. `limit` names what the first failing rate has met, and `space` adds the disks.
 
 mod answer;
+mod disks;
 mod limit;
 mod load;
 mod space;
@@ -30,9 +31,10 @@ use crate::sweep::search::{Limits, Search};
 use crate::units::{self, Rate, figure};
 use crate::{report, sweep};
 use answer::Answer;
+use disks::Disks;
 use limit::{Limit, Symptoms};
 use load::BrokerLoad;
-use space::{Disks, Space};
+use space::Space;
 
 /// The headroom is found to within this fraction.
 const PRECISION: f64 = 0.1;
@@ -160,6 +162,7 @@ impl Prober<'_> {
         (large.keyed, large.verify, large.transaction, large.abort_every) = (false, false, 0, 0);
         (large.consumers, large.groups, large.commit, large.commit_interval, large.consumer_config) =
             (0, 1, false, None, None);
+        large.assignor = None;
         (large.processing_time, large.fetch_min_bytes, large.fetch_max_wait, large.limits) =
             Default::default();
         Ok(self.run(large)?.0.brokers)
@@ -172,6 +175,11 @@ pub fn fit(options: &FitOptions) -> Result<Verdict, RunError> {
     let rate = rate.ok_or_else(|| {
         RunError::Options("fit needs producers with a --rate, such as 100000/s or 50MB/s".into())
     })?;
+    if run.topic_config.iter().any(|(key, _)| key == "retention.ms") {
+        return Err(RunError::Options(
+            "--retention names the retention; remove --topic-config retention.ms".into(),
+        ));
+    }
     let json = run.json.as_deref().map(|path| Output::new(Kind::Result, path, &run.inputs())).transpose();
     let json = json.map_err(RunError::Options)?;
     let access = Arc::new(Access::of(run.command_config.as_deref()).map_err(RunError::Options)?);
@@ -200,15 +208,17 @@ pub fn fit(options: &FitOptions) -> Result<Verdict, RunError> {
 
     let sustained =
         probes.iter().filter(|probe| probe.violation.is_none()).map(|probe| probe.rate).fold(0.0, f64::max);
-    let failed =
-        probes.iter().filter(|probe| probe.rate > sustained).min_by(|a, b| a.rate.total_cmp(&b.rate));
+    // Of two probes at one rate, one that has missed it shows the limit more clearly.
+    let is_held = |probe: &Probe| probe.measured.is_rate_held();
+    let failed = probes.iter().filter(|probe| probe.rate > sustained);
+    let failed = failed.min_by(|a, b| a.rate.total_cmp(&b.rate).then(is_held(a).cmp(&is_held(b))));
     let limit = failed.map(|failed| match Limit::of(&Symptoms::of(&failed.measured, &failed.brokers)) {
         disk @ Limit::Disk { .. } if stopped.is_none() => {
             disk.beside(&prober.write_large_batches().unwrap_or_default())
         }
         limit => limit,
     });
-    let space = Space::of(&probes[0].measured, options.retention, &disks);
+    let space = Space::of(&probes[0].measured, &probes[0].brokers, options.retention, &disks);
     let answer = Answer { probes: &probes, sustained, failed, limit, stopped, space };
     report::print(&answer.text())?;
     let verdict = answer.judgement(&search).print()?;

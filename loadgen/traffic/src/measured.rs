@@ -92,7 +92,7 @@ pub struct Target {
     pub settings: Option<BTreeMap<String, String>>,
     /// The keys of `--topic-config`, with their effective values.
     pub named_settings: Vec<(String, String)>,
-    /// The producers' codec, by its name in `compression.type`.
+    /// The producers' codec, by its name in `--compression`.
     pub compression: String,
     /// Where the topics differ from the options.
     pub warnings: Vec<Warning>,

@@ -2,9 +2,6 @@
 
 use super::Measured;
 
-/// The values of `compression.type` with which a broker compresses the batches that have another codec.
-const CODECS: [&str; 4] = ["gzip", "snappy", "lz4", "zstd"];
-
 /// How far the window filled the partitions' segments.
 #[derive(Debug, Clone, serde::Serialize)]
 pub struct Segments {
@@ -35,10 +32,15 @@ impl Measured {
         })
     }
 
-    fn recompression(&self) -> Option<String> {
-        let codec = self.target.setting("compression.type")?;
-        (CODECS.contains(&codec) && codec != self.target.compression).then(|| {
-            format!("the broker compresses the records, so their stored size is unknown; use --compression {codec}")
+    /// Why the stored batches are not those that were sent, with the fix.
+    pub fn recompression(&self) -> Option<String> {
+        let setting = self.target.setting("compression.type").filter(|setting| *setting != "producer")?;
+        let codec = if setting == "uncompressed" { "none" } else { setting };
+        let verb = if codec == "none" { "decompresses" } else { "compresses" };
+        (codec != self.target.compression).then(|| {
+            format!(
+                "the broker {verb} the records, so their stored size is unknown; use --compression {codec}"
+            )
         })
     }
 
