@@ -12,6 +12,8 @@ mod repeat;
 mod results;
 mod topics;
 
+pub use topics::FOLLOWER_START_TIME;
+
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;

@@ -19,7 +19,7 @@ const TOPIC_METADATA_TIMEOUT: Duration = Duration::from_secs(3);
 /// The followers of a new partition count as in sync before they fetch it. They begin once their pending fetch has
 /// returned (`replica.fetch.wait.max.ms`), and back off if the leader is not ready (`replica.fetch.backoff.ms`).
 /// This is the sum of the two defaults.
-const FOLLOWER_START_TIME: Duration = Duration::from_millis(1500);
+pub const FOLLOWER_START_TIME: Duration = Duration::from_millis(1500);
 
 type Settings = BTreeMap<String, String>;
 

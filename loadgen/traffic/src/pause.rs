@@ -145,11 +145,18 @@ impl Pauses {
             0 => "to retry, without a leader change".to_string(),
             moved => format!("for a leader change of {}", counted(moved, "partition")),
         };
-        Some(format!(
-            "the load paused {} {reason}; the longest pause took {:.2} s, and rates and latencies include it",
-            counted(self.0.len(), "time"),
-            self.longest_seconds()
-        ))
+        let (before, measured): (Vec<_>, Vec<_>) =
+            self.0.iter().cloned().partition(|pause| pause.at_seconds + pause.seconds <= 0.0);
+        let effect = match (before.len(), Self(measured).longest_seconds()) {
+            (0, longest) => {
+                format!("the longest pause took {longest:.2} s, and rates and latencies include it")
+            }
+            (_, 0.0) => "that was during the warm-up, so rates and latencies do not show it".into(),
+            (_, longest) => format!(
+                "the longest pause after the warm-up took {longest:.2} s, and rates and latencies include it"
+            ),
+        };
+        Some(format!("the load paused {} {reason}; {effect}", counted(self.0.len(), "time"),))
     }
 }
 
@@ -184,6 +191,8 @@ mod tests {
         assert!(
             warning.contains("2 times for a leader change of 2 partitions; the longest pause took 5.00 s")
         );
+        let early = Pauses::of(&stops[..1], 7 * SECOND..12 * SECOND, u32::to_string).warning().unwrap();
+        assert!(early.ends_with("so rates and latencies do not show it"), "{early}");
         assert_eq!(pauses.unresolved(), Some("no leader"));
         assert_eq!(Pauses::default().warning(), None);
     }
