@@ -15,6 +15,7 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 
 use crate::compare::CompareOptions;
 use crate::compress::Codec;
+use crate::consumer::Assignor;
 use crate::driver::DriverChoice;
 use crate::fit::{self, FitOptions};
 use crate::gate::Limits;
@@ -241,6 +242,10 @@ pub struct RunOptions {
     /// The time that a consumer takes for each record. End-to-end latency then counts until a record is processed
     #[arg(long, value_name = "TIME", value_parser = units::duration, conflicts_with_all = ["lag", "replay"])]
     pub processing_time: Option<Duration>,
+    /// How the partitions are divided among the consumers [default: range with --processing-time or --consumer-config, as in Java;
+    /// otherwise evenly]
+    #[arg(long, value_enum, conflicts_with = "share_group")]
+    pub assignor: Option<Assignor>,
     /// A Fetch waits for this many bytes [default: 1]
     #[arg(long, value_name = "SIZE", value_parser = units::bytes, conflicts_with = "share_group")]
     pub fetch_min_bytes: Option<u64>,
@@ -431,6 +436,7 @@ impl RunOptions {
             rate: self.rate,
             burst: self.burst,
             processing_time: self.processing_time.unwrap_or_default(),
+            assignor: self.effective_assignor(),
             fetch_min_bytes: self.fetch_min_bytes.unwrap_or(1).min(i32::MAX as u64) as i32,
             fetch_max_wait_ms: self.effective_fetch_wait().as_millis() as i32,
             warmup: self.warmup,
@@ -483,6 +489,11 @@ impl RunOptions {
     /// The interval between a member's commits; `None` if the consumers commit nothing.
     pub fn effective_commit_interval(&self) -> Option<Duration> {
         self.commits().then(|| self.commit_interval.unwrap_or(Duration::from_secs(1)))
+    }
+
+    pub fn effective_assignor(&self) -> Option<Assignor> {
+        let is_application = self.processing_time.is_some() || self.consumer_config.is_some();
+        self.assignor.or((is_application && self.share_group.is_none()).then_some(Assignor::Range))
     }
 
     /// It also bounds how long a consumer takes to notice the end of the run, so it is Java's default only where that matters.

@@ -57,6 +57,7 @@ fn reading(driver: Driver, timeout: Duration, committed: bool) -> Traffic {
         rate: Rate::Max,
         burst: None,
         processing_time: Duration::ZERO,
+        assignor: None,
         fetch_min_bytes: 1,
         fetch_max_wait_ms: 100,
         warmup: Duration::ZERO,

@@ -104,8 +104,8 @@ impl RunOptions {
             ),
             (
                 self.consumers == 0
-                    && (self.processing_time.or(self.fetch_max_wait).is_some() || self.fetch_min_bytes.is_some() || self.consumer_config.is_some()),
-                "--processing-time, --fetch-min-bytes, --fetch-max-wait and --consumer-config need --consumers above 0".into(),
+                    && (self.processing_time.or(self.fetch_max_wait).is_some() || self.fetch_min_bytes.is_some() || self.assignor.is_some() || self.consumer_config.is_some()),
+                "--processing-time, --assignor, --fetch-min-bytes, --fetch-max-wait and --consumer-config need --consumers above 0".into(),
             ),
             (traffic.processing_time > Duration::from_secs(60), "--processing-time must not exceed 1m".into()),
             (self.effective_fetch_wait() >= self.drain && self.fetch_max_wait.is_some(), "--fetch-max-wait must be below --drain".into()),

@@ -148,8 +148,24 @@ impl File<'_> {
             return Ok(());
         }
         self.take_numbers(&PARTITION_CONSUMER)?;
+        // The sticky and uniform assignors balance all topics together, as round-robin does.
+        let strategy = match self.take_choice("group.protocol", &["classic", "consumer"])?.as_deref() {
+            Some("consumer") => self.unread.remove("group.remote.assignor").unwrap_or_default(),
+            _ => self.unread.remove("partition.assignment.strategy").unwrap_or("range".into()),
+        };
+        let first = strategy.split(',').next().unwrap_or_default().trim();
+        let is_range = first == "range" || first.ends_with(".RangeAssignor");
+        self.set("assignor", if is_range { "range" } else { "round-robin" });
         if !self.is_given("lag") && !self.is_given("replay") && self.unread.remove("group.id").is_some() {
             self.switch_on("commit");
+            if self
+                .take_choice("enable.auto.commit", &["true", "false"])?
+                .is_some_and(|value| value == "false")
+            {
+                // Such an application usually commits after each poll.
+                self.set("commit-interval", "0ms");
+                return Ok(());
+            }
             self.unread.entry("auto.commit.interval.ms".into()).or_insert(COMMIT_INTERVAL_MS.into());
             self.take_numbers(&[("auto.commit.interval.ms", "commit-interval", "ms")])?;
         }

@@ -73,7 +73,8 @@ const WORKLOAD: [&str; 23] = [
     "abort_every",
 ];
 /// Fields of the workload whose absence means that their option was not used.
-const OPTIONAL_WORKLOAD: [&str; 9] = [
+const OPTIONAL_WORKLOAD: [&str; 10] = [
+    "assignor",
     "burst",
     "processing_time_us",
     "fetch_min_bytes",

@@ -1,5 +1,7 @@
 //! Divides a run's producers and consumers among its workers.
 
+use std::collections::BTreeMap;
+
 use crate::cluster::{Placed, by_leader};
 use crate::plan::Traffic;
 use crate::worker::{ConsumerJob, Jobs, ProducerJob};
@@ -31,19 +33,17 @@ pub(super) fn divide(
     }
     let (mut consumers, members) =
         (Vec::new(), if has_members { traffic.consumers * traffic.groups } else { 0 });
-    let mut dealt = 0;
-    for partitions in by_leader.values().filter(|_| !has_members) {
-        // A consumer without a partition would have nothing to do.
-        for c in 0..traffic.consumers.min(partitions.len()) {
-            let share: Vec<u32> = partitions.iter().copied().skip(c).step_by(traffic.consumers).collect();
-            let member = (dealt + c) % traffic.consumers;
+    let owners = owners(traffic, placed);
+    for partitions in by_leader.values().filter(|_| !has_members && traffic.consumers > 0) {
+        let mut shares = BTreeMap::<usize, Vec<u32>>::new();
+        partitions.iter().for_each(|index| shares.entry(owners[*index as usize]).or_default().push(*index));
+        for (member, share) in shares {
             consumers.extend((0..traffic.groups).map(|group| ConsumerJob {
                 group,
                 member,
                 partitions: share.clone(),
             }));
         }
-        dealt += partitions.len();
     }
     let mut jobs = vec![Jobs::default(); threads.min((producers.len() + consumers.len() + members).max(1))];
     let count = jobs.len();
@@ -54,4 +54,22 @@ pub(super) fn divide(
     consumers.into_iter().enumerate().for_each(|(i, c)| jobs[count - 1 - i % count].consumers.push(c));
     (0..members).for_each(|i| jobs[count - 1 - i % count].members.push(i));
     jobs
+}
+
+/// The consumer of each of `placed`, which is ordered by topic and partition.
+fn owners(traffic: &Traffic, placed: &[Placed]) -> Vec<usize> {
+    let mut owners = Vec::new();
+    match traffic.assignor {
+        Some(assignor) => {
+            for topic in placed.chunk_by(|a, b| a.topic == b.topic) {
+                owners.extend(assignor.owners(topic.len(), owners.len(), traffic.consumers));
+            }
+        }
+        None => {
+            owners.resize(placed.len(), 0);
+            let dealt = by_leader(placed).into_values().flatten().zip((0..traffic.consumers).cycle());
+            dealt.for_each(|(index, owner)| owners[index as usize] = owner);
+        }
+    }
+    owners
 }

@@ -17,9 +17,9 @@ use crate::catch_up::{CatchUp, Lagging};
 use crate::cli::RunOptions;
 use crate::clock::Clock;
 use crate::cluster::{Cluster, ClusterError, Placed};
-use crate::consumer::Processors;
 use crate::consumer::group::{ConsumerGroup, GroupMembership, GroupOptions};
 use crate::consumer::share_group::{Membership, ShareGroup, ShareGroupOptions};
+use crate::consumer::{Assignor, Processors};
 use crate::host::{self, Reading};
 use crate::leaders::Leaders;
 use crate::ledger::{Acked, LedgerWriter, RunEntry, TransactionEntry};
@@ -67,7 +67,10 @@ impl Repeat<'_> {
     ) -> Result<Measured, RunError> {
         let join = |name| Membership::join(&self.share_group_options(name), self.placed, cluster);
         let mut membership = self.options.share_group.as_deref().map(join).transpose()?;
-        let join = || GroupMembership::join(&self.group_options(), self.placed, &begin, cluster);
+        let join = || {
+            try_eprintln!("the consumers are joining their group");
+            GroupMembership::join(&self.group_options(), self.placed, &begin, cluster)
+        };
         let mut committing = self.options.commits().then(join).transpose()?;
         let groups = Groups {
             share: membership.as_ref().map(|membership| membership.group.clone()),
@@ -130,6 +133,7 @@ impl Repeat<'_> {
             consumers,
             topics: self.options.topic_names(),
             commit_interval,
+            assignor: self.traffic.assignor.unwrap_or(Assignor::RoundRobin),
         }
     }
 

@@ -161,7 +161,7 @@ fn config(o: &RunOptions, traffic: &Traffic, access: &Access, target: &Target) -
         "duration_seconds": o.duration.as_secs_f64(), "repeats": o.repeats, "verify": o.verify, "ledger": o.ledger.is_some(),
     });
     let of_application = json!({
-        "burst": o.burst, "processing_time_us": o.processing_time.map(|time| time.as_secs_f64() * 1e6),
+        "assignor": o.effective_assignor(), "burst": o.burst, "processing_time_us": o.processing_time.map(|time| time.as_secs_f64() * 1e6),
         "fetch_min_bytes": o.fetch_min_bytes, "fetch_max_wait_ms": o.fetch_max_wait.map(|time| time.as_millis() as u64),
     });
     report::joined([of_application, of_target, of_producers, of_consumers, of_run])

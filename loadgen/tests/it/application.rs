@@ -5,6 +5,7 @@ use std::process::Command as Program;
 use serde_json::Value;
 use thalweg_loadgen::cli::{Acks, Cli, Command, RunOptions};
 use thalweg_loadgen::compress::Codec;
+use thalweg_loadgen::consumer::Assignor;
 use thalweg_loadgen::fake_broker::Script;
 
 use super::{broker, measure, ms};
@@ -68,6 +69,30 @@ fn an_applications_files_replace_the_defaults_and_its_group_is_not_joined() {
         (5000, 500, 70000)
     );
     assert!(notes.contains("no effect: ssl.key.password") && !notes.contains("secret"), "{notes}");
+}
+
+#[test]
+fn an_application_that_commits_by_itself_commits_all_the_time() {
+    let (run, _) = with_files(b"", b"group.id=billing\nenable.auto.commit=false", "").unwrap();
+    assert_eq!(run.effective_commit_interval(), Some(ms(0)));
+}
+
+#[test]
+fn consumers_are_assigned_as_the_applications_are() {
+    let java = "partition.assignment.strategy=org.apache.kafka.clients.consumer";
+    for (text, assignor) in [
+        (String::new(), Assignor::Range),
+        (format!("{java}.RangeAssignor , other"), Assignor::Range),
+        (format!("{java}.CooperativeStickyAssignor"), Assignor::RoundRobin),
+        ("group.protocol=consumer".into(), Assignor::RoundRobin),
+        ("group.protocol=consumer\ngroup.remote.assignor=range".into(), Assignor::Range),
+    ] {
+        assert_eq!(
+            with_files(b"", text.as_bytes(), "").unwrap().0.effective_assignor(),
+            Some(assignor),
+            "{text}"
+        );
+    }
 }
 
 #[test]

@@ -11,9 +11,9 @@ use crate::catch_up::Lagging;
 use crate::clock::Clock;
 use crate::cluster::Placed;
 use crate::compress::Codec;
-use crate::consumer::Processors;
 use crate::consumer::group::ConsumerGroup;
 use crate::consumer::share_group::ShareGroup;
+use crate::consumer::{Assignor, Processors};
 use crate::driver::Driver;
 use crate::leaders::Leaders;
 use crate::ledger::LedgerWriter;
@@ -110,6 +110,8 @@ pub struct Traffic {
     pub from: From,
     pub replay: bool,
     pub processing_time: Duration,
+    /// Without one, consumers that are not in a group divide each leader's partitions evenly.
+    pub assignor: Option<Assignor>,
     pub fetch_min_bytes: i32,
     pub fetch_max_wait_ms: i32,
     pub fetch_max_bytes: i32,

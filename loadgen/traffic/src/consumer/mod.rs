@@ -2,6 +2,7 @@
 //! them. Each partition has only one consumer in each group. After a leader change it continues at the
 //! offsets that it had reached.
 
+mod assignor;
 mod fetcher;
 pub mod group;
 mod processing;
@@ -21,6 +22,7 @@ use crate::audit::Seen;
 use crate::plan::{Goal, Plan, Progress, Window};
 use crate::route::{Cause, Disruption, Route, Router};
 use crate::stats::Stats;
+pub use assignor::Assignor;
 use fetcher::Fetcher;
 use group::Lease;
 pub use processing::Processors;

@@ -6,10 +6,10 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-use super::assignor::assign;
 use super::coordinator::{Coordinator, is_transient};
 use super::{ConsumerGroup, locked};
 use crate::cluster::{ClusterError, Placed, refused};
+use crate::consumer::assignor::{Assignor, assign};
 use crate::stats::Stats;
 use crate::wire::decode::Decoder;
 use crate::wire::group::{self, Assignment, Identity, Offset};
@@ -26,6 +26,7 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Partitions {
     pub topics: Vec<String>,
     pub placed: Vec<Placed>,
+    pub assignor: Assignor,
 }
 
 impl Partitions {
@@ -173,7 +174,11 @@ impl Heartbeats {
         {
             return Err(refused(format!("topic {}", topic.name), error::UNKNOWN_TOPIC_OR_PARTITION, ""));
         }
-        Ok(assign(members, &found.into_iter().map(|topic| (topic.name, topic.partitions.len())).collect()))
+        Ok(assign(
+            self.partitions.assignor,
+            members,
+            &found.into_iter().map(|topic| (topic.name, topic.partitions.len())).collect(),
+        ))
     }
 
     /// Lets the task read `assignment`, from the committed offsets or from where this run is, whichever is later.

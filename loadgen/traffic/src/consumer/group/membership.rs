@@ -14,6 +14,7 @@ use super::{ConsumerGroup, locked};
 
 use crate::clock::Clock;
 use crate::cluster::{Cluster, ClusterError, Placed};
+use crate::consumer::Assignor;
 use crate::error::RunError;
 use crate::measured::{Code, Measured, Warning};
 use crate::stats::Stats;
@@ -47,6 +48,7 @@ pub struct GroupOptions {
     pub consumers: usize,
     pub topics: Vec<String>,
     pub commit_interval: Duration,
+    pub assignor: Assignor,
 }
 
 /// The members of all of a repeat's groups. They leave when it is dropped.
@@ -68,7 +70,8 @@ impl GroupMembership {
         begin: &[i64],
         cluster: &Cluster<'_>,
     ) -> Result<Self, RunError> {
-        let partitions = Arc::new(Partitions { topics: o.topics.clone(), placed: placed.to_vec() });
+        let partitions =
+            Arc::new(Partitions { topics: o.topics.clone(), placed: placed.to_vec(), assignor: o.assignor });
         let mut membership = Self::default();
         for name in names(o) {
             let mut coordinator = Coordinator::new(cluster, &name);

@@ -4,7 +4,6 @@
 //! thread gives the task a [`Lease`] on its partitions. The task counts a response only while it holds the lease, so
 //! a rebalance hands each partition over at an exact offset. [`membership`] starts and ends all of that.
 
-mod assignor;
 mod coordinator;
 mod heartbeat;
 mod membership;
