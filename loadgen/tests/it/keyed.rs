@@ -98,6 +98,18 @@ fn an_idempotent_producer_stores_each_record_once_through_errors_and_leader_chan
 }
 
 #[test]
+fn the_partitions_of_other_brokers_go_on_while_one_has_no_leader() {
+    let changes = vec![(20, Elect { partition: 0, to: 0, after: u32::MAX })];
+    let cluster = broker(Script { peers: 1, changes, ..script(4) });
+    let m = measure(
+        &cluster,
+        &format!("{LOAD} --batch-bytes 100 --max-request-bytes 400 --idempotent --drain 3s"),
+    );
+    // About half of the 400 records belong to broker 1.
+    assert!(m.stats.acked_records > 150 && m.pauses.unresolved().is_some(), "{:?}", m.warnings());
+}
+
+#[test]
 fn after_a_disconnect_batches_are_resent_only_with_idempotence() {
     let run = |more: &str| {
         let cluster = broker(Script { drop_every: 60, ..script(4) });

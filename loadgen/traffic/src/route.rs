@@ -2,16 +2,18 @@
 //!
 //! A lane (one producer or consumer task) starts with the partitions of one broker, and keeps them when their
 //! leaders change. After a [`Disruption`] it pauses all of them, refreshes the metadata, and continues on a
-//! new [`Route`] once each partition has a leader.
+//! new [`Route`] once each partition has a leader. A lane that spans brokers takes a *detour* meanwhile: a route to the other brokers only.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+
+use futures_util::future::try_join_all;
 
 use crate::connection::Connection;
 use crate::pause::Stop;
@@ -34,6 +36,8 @@ pub enum Cause {
     Leaderless,
     /// The broker keeps the connection open but does not serve it, and another one leads now.
     Replaced,
+    /// The partitions that a detour has left out can be reached.
+    DetourOver,
 }
 
 impl Cause {
@@ -42,7 +46,7 @@ impl Cause {
             Self::Refused(code) => error::name(*code),
             Self::Disconnected(_) => "connection lost",
             Self::SessionExpired => "session expired",
-            Self::Leaderless => "no leader",
+            Self::Leaderless | Self::DetourOver => "no leader",
             Self::Replaced => "leader unresponsive",
         }
     }
@@ -67,8 +71,9 @@ pub struct Link {
 /// A producer's or consumer's connections: one to each broker that leads any of its partitions.
 pub struct Route {
     pub links: Vec<Link>,
-    /// The index into `links` for each of the client's partitions.
+    /// The index into `links` for each of the client's partitions. It is the number of links for those that are left out.
     pub link_of: Vec<usize>,
+    left_out: Vec<u32>,
     disruption: RefCell<Option<Disruption>>,
     has_errors: Cell<bool>,
 }
@@ -93,8 +98,10 @@ impl Route {
         self.links.iter().for_each(|link| link.connection.close());
     }
 
+    /// `None` if the client has finished with all its partitions.
     pub fn into_disruption(self) -> Option<Disruption> {
-        self.disruption.into_inner()
+        let rest = Disruption { cause: Cause::Leaderless, partitions: self.left_out, since_ns: 0 };
+        self.disruption.into_inner().or(Some(rest).filter(|rest| !rest.partitions.is_empty()))
     }
 }
 
@@ -111,6 +118,8 @@ pub struct Router {
     stop: Cell<Option<usize>>,
     /// When the client last began to connect.
     opened_ns: Cell<u64>,
+    /// The brokers that the current detour leaves out.
+    avoided: RefCell<BTreeSet<SocketAddr>>,
 }
 
 impl Router {
@@ -118,8 +127,8 @@ impl Router {
         let known = plan.leaders.of(partitions).into_iter().zip(partitions);
         let leaders =
             RefCell::new(known.map(|(known, i)| known.unwrap_or(plan.placed[*i as usize].leader)).collect());
-        let (stop, opened_ns) = Default::default();
-        Self { plan, stats, client, partitions: partitions.to_vec(), leaders, stop, opened_ns }
+        let (stop, opened_ns, avoided) = Default::default();
+        Self { plan, stats, client, partitions: partitions.to_vec(), leaders, stop, opened_ns, avoided }
     }
 
     /// Opens the first route, to the leaders that were known at the start.
@@ -132,7 +141,11 @@ impl Router {
         self.opened_ns.set(self.plan.clock.now());
         let mut slots: BTreeMap<SocketAddr, Vec<usize>> = BTreeMap::new();
         leaders.iter().enumerate().for_each(|(slot, leader)| slots.entry(*leader).or_default().push(slot));
-        let (mut links, mut link_of) = (Vec::new(), vec![0; leaders.len()]);
+        let avoided =
+            Vec::from_iter(slots.extract_if(.., |leader, _| self.avoided.borrow().contains(leader)));
+        let left_out =
+            avoided.iter().flat_map(|(_, slots)| slots).map(|slot| self.partitions[*slot]).collect();
+        let (mut links, mut link_of) = (Vec::new(), vec![slots.len(); leaders.len()]);
         for (leader, slots) in slots {
             slots.iter().for_each(|slot| link_of[*slot] = links.len());
             let partitions = slots.iter().map(|slot| self.partitions[*slot]).collect();
@@ -141,7 +154,7 @@ impl Router {
                 Err(error) => return Err((partitions, error)),
             }
         }
-        Ok(Route { links, link_of, disruption: RefCell::new(None), has_errors: Cell::new(false) })
+        Ok(Route { links, link_of, left_out, disruption: RefCell::new(None), has_errors: Cell::new(false) })
     }
 
     /// Waits for a new route as long as `has_work` returns true; otherwise returns `None`.
@@ -172,6 +185,54 @@ impl Router {
                 Err(next) => disruption = next,
             }
         }
+    }
+
+    /// As [`reroute`](Self::reroute), but goes on with the other brokers while one has failed, as Java's clients do. The client must run
+    /// [`end_detour`](Self::end_detour) beside the route.
+    pub async fn reroute_around(
+        &self,
+        mut disruption: Disruption,
+        has_work: impl Fn() -> bool,
+    ) -> io::Result<Option<Route>> {
+        let mut avoided = self.avoided.take();
+        if matches!(disruption.cause, Cause::DetourOver) && has_work() {
+            match self.follow().await {
+                Ok(route) => return Ok(Some(route)),
+                Err(next) => (disruption, avoided) = (next, BTreeSet::new()),
+            }
+        }
+        disruption = self.unless_fatal(disruption, self.plan.leaders.has_peers())?;
+        let (leaders, failed) = (self.leaders.borrow().clone(), BTreeSet::from_iter(&disruption.partitions));
+        let before = avoided.len();
+        avoided.extend(
+            self.partitions.iter().zip(&leaders).filter(|(index, _)| failed.contains(index)).map(|it| it.1),
+        );
+        let has_others = leaders.iter().any(|leader| !avoided.contains(leader));
+        if avoided.len() > before && has_others && !self.has_session_expired() && has_work() {
+            self.avoided.replace(avoided);
+            if let Ok(route) = self.open(&leaders).await {
+                self.pause(&disruption);
+                return Ok(Some(route));
+            }
+            self.avoided.take();
+        }
+        self.reroute(disruption, has_work).await
+    }
+
+    /// Ends `route` and calls `notify`, once the partitions that it leaves out have leaders that accept connections.
+    pub async fn end_detour(&self, route: &Route, notify: impl Fn()) -> Infallible {
+        while !route.left_out.is_empty() && !route.is_broken() {
+            self.plan.leaders.refresh().await;
+            let leaders = self.plan.leaders.of(&route.left_out).into_iter().collect::<Option<BTreeSet<_>>>();
+            let open = |leader| Connection::open(self.plan.traffic.driver, leader, &self.plan.access);
+            if let Some(leaders) = leaders
+                && try_join_all(leaders.into_iter().map(open)).await.is_ok()
+            {
+                route.fail(Cause::DetourOver, &route.left_out, self.plan.clock.now());
+                notify();
+            }
+        }
+        std::future::pending().await
     }
 
     fn has_session_expired(&self) -> bool {
@@ -260,9 +321,11 @@ impl Router {
         self.stop.get().is_some()
     }
 
-    /// Ends the pause, if there is one.
+    /// Ends the pause, if there is one and no partition is left out.
     pub fn resume(&self, now_ns: u64) {
-        if let Some(stop) = self.stop.take() {
+        if self.avoided.borrow().is_empty()
+            && let Some(stop) = self.stop.take()
+        {
             self.stats.borrow_mut().stops[stop].end_ns = Some(now_ns);
         }
     }

@@ -156,7 +156,7 @@ impl Consumer {
         } {
             let has_work =
                 || !self.share.is_finished(window, &self.router, self.offsets.iter().map(|(i, o)| (*i, *o)));
-            let Some(next) = self.router.reroute(disruption, has_work).await? else { break };
+            let Some(next) = self.router.reroute_around(disruption, has_work).await? else { break };
             route = Ok(next);
         }
         let plan = &self.share.plan;
@@ -180,6 +180,7 @@ impl Consumer {
             biased;
             _ = read => {}
             never = self.router.watch(&route, || requests.iter().filter_map(Cell::get).min()) => match never {},
+            never = self.router.end_detour(&route, || route.close()) => match never {},
         }
         self.offsets.extend(fetchers.iter().flat_map(Fetcher::offsets));
         route.into_disruption()

@@ -4,8 +4,8 @@
 //! has a [`sender`] and a [`receiver`]. In a closed loop, it imitates an application that calls `send` as fast
 //! as it can, so the buffer is always full, in bytes or in records.
 //!
-//! Failures are handled as in the parent module. Unlike the Java producer, it therefore pauses all partitions
-//! while one has no leader. It does not expire batches, split those that are too large, or use transactions.
+//! Failures are handled as in the parent module, but the partitions of other brokers go on. Unlike the Java producer,
+//! it does not expire batches, split those that are too large, or use transactions.
 
 mod accumulator;
 mod receiver;
@@ -132,7 +132,9 @@ impl KeyedProducer {
         self.schedule.set(self.assignment.schedule(window));
         self.alarm()?.until(window.traffic_start_ns).await?;
         while let Some(disruption) = self.session(route, window).await? {
-            let Some(next) = self.router.reroute(disruption, || self.has_work(window)).await? else { break };
+            let Some(next) = self.router.reroute_around(disruption, || self.has_work(window)).await? else {
+                break;
+            };
             route = next;
         }
         Ok(())
@@ -195,6 +197,7 @@ impl KeyedProducer {
             biased;
             both = async { tokio::join!(receive, send) } => both,
             never = self.router.watch(&route, oldest_request) => match never {},
+            never = self.router.end_detour(&route, || session.wake_senders()) => match never {},
         };
         self.requeue_or_abandon();
         received.into_iter().chain(sent).try_for_each(|result| result)?;
