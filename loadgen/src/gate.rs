@@ -72,8 +72,11 @@ pub struct Limits {
     pub rate_min: Option<Rate>,
 }
 
-/// Whether a measurement has met a limit, unless it lacks the figure, and the figure beside the limit.
-type Check<'a> = Box<dyn Fn(&Measured) -> (Option<bool>, String) + 'a>;
+/// A record passes the load generator's threads a few times, and each time may wait as long as a send has.
+const OWN_DELAYS_MAX: f64 = 4.0;
+
+/// Whether a measurement has met a limit, unless it lacks the figure; the figure beside the limit; and for a latency its excess in µs.
+type Check<'a> = Box<dyn Fn(&Measured) -> (Option<bool>, String, Option<f64>) + 'a>;
 
 impl Limits {
     /// `is_sound` is false if the run has failed for another reason.
@@ -85,6 +88,7 @@ impl Limits {
                 (
                     m.is_rate_held(),
                     format!("{} records/s of --rate were acknowledged", figure(m.records_per_second())),
+                    None,
                 )
             }));
         }
@@ -101,7 +105,11 @@ impl Limits {
             Box::new(move |m| {
                 let (p99_us, limit_us) = (of(m).percentile(99.0) as f64, limit.as_secs_f64() * 1e6);
                 let is_met = (!of(m).histogram().is_empty()).then_some(p99_us <= limit_us);
-                (is_met, format!("{name} is {}, and may be {}", time(p99_us), time(limit_us)))
+                (
+                    is_met,
+                    format!("{name} is {}, and may be {}", time(p99_us), time(limit_us)),
+                    Some(p99_us - limit_us),
+                )
             })
         };
         let rate = |limit: Rate| -> Check<'_> {
@@ -114,6 +122,7 @@ impl Limits {
                 (
                     Some(found >= wanted),
                     format!("the throughput is {} {unit}, and must be {}", figure(found), figure(wanted)),
+                    None,
                 )
             })
         };
@@ -128,17 +137,23 @@ impl Limits {
 }
 
 fn decide(check: &Check<'_>, pooled: &Measured, repeats: &[Measured]) -> (Verdict, String) {
-    let (is_met, text) = check(pooled);
+    let (is_met, text, excess_us) = check(pooled);
     let met = repeats.iter().filter(|one| check(one).0 == Some(true)).count();
     let is_own_limit =
         |one: &Measured| one.doubts().iter().any(|doubt| doubt.code == Some(Code::LoadGeneratorLimit));
+    let slip = pooled.stats.slip.histogram();
+    let has_time_left =
+        pooled.worker_busy.iter().zip(&pooled.worker_starved).all(|(busy, starved)| busy + starved < 0.8);
+    let is_beyond_own_delays = has_time_left
+        && !slip.is_empty()
+        && excess_us.is_some_and(|us| us > slip.max() as f64 * OWN_DELAYS_MAX);
     let doubt = match is_met {
         None => "no record was measured".to_string(),
         _ if pooled.interrupted => "the run was interrupted".into(),
         _ if (1..repeats.len()).contains(&met) => {
             format!("only {met} of {} repeats met the limit", repeats.len())
         }
-        Some(false) if repeats.iter().all(is_own_limit) => {
+        Some(false) if repeats.iter().all(is_own_limit) && !is_beyond_own_delays => {
             "the load generator may have been the limit".into()
         }
         Some(is_met) => return (is_met.into(), text),
@@ -172,6 +187,18 @@ mod tests {
         assert_eq!(verdict(&[Measured { worker_busy: vec![0.99], ..repeat(5) }]), Verdict::Pass);
         assert_eq!(verdict(&[Measured { interrupted: true, ..repeat(5) }]), Verdict::Undecided);
         assert_eq!(limits.judge(&[repeat(5)], false).verdict(), Verdict::Fail);
+    }
+
+    #[test]
+    fn a_miss_fails_if_the_load_generators_own_delays_are_too_short_to_explain_it() {
+        let limits = Limits { p99_max: Some(Duration::from_millis(50)), ..Limits::default() };
+        let verdicts = [60, 1400].map(|p99_ms| {
+            let mut starved =
+                Measured { worker_busy: vec![0.1], worker_starved: vec![0.3], ..repeat(p99_ms) };
+            starved.stats.slip.record(30_000_000, 1);
+            limits.judge(&[starved], true).verdict()
+        });
+        assert_eq!(verdicts, [Verdict::Undecided, Verdict::Fail]);
     }
 
     #[test]
