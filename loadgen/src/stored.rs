@@ -52,6 +52,8 @@ pub struct Point {
     pub setting_warnings: Vec<String>,
     /// The result of `--search-max` for each repeat.
     pub searches: Vec<Value>,
+    /// The answer of `fit`, in sentences.
+    pub fit: Option<String>,
     /// The point's id within its sweep.
     pub sweep_point: Option<String>,
     /// The JSON of each repeat, as `run --json` writes it.
@@ -292,6 +294,7 @@ fn read(file: &Path) -> Result<Point, String> {
         setting_warnings: document["sweep"]["warnings"].as_array().into_iter().flatten().map(text).collect(),
         searches: document["search"].is_object().then(|| document["search"].clone()).into_iter().collect(),
         sweep_point,
+        fit: document["fit"]["text"].as_str().map(str::to_string),
         repeats: document["repeats"].as_array().cloned().unwrap_or_default(),
         is_partial: document["partial"] == true,
         later_settings: settings::Settings::new(),

@@ -62,16 +62,20 @@ impl Answer<'_> {
             out +=
                 &format!("\nAt {}:\n{}", self.rate(probe.rate), load::table(&probe.brokers, &probe.measured));
         }
-        let limit = self.limit.as_ref().map(|limit| format!("What limits: {limit}."));
         let doubts =
             first.measured.doubts().into_iter().filter(|doubt| doubt.code != Some(Code::RateNotHeld));
-        let lines = [self.headroom()].into_iter().chain(limit).chain([self.space.to_string()]);
+        let lines = self.conclusions();
         out + "\n"
             + &String::from_iter(
                 lines
                     .chain(doubts.map(|doubt| format!("warning: {}", doubt.text)))
                     .map(|line| paragraph(&line, "")),
             )
+    }
+
+    fn conclusions(&self) -> impl Iterator<Item = String> {
+        let limit = self.limit.as_ref().map(|limit| format!("What limits: {limit}."));
+        [self.headroom()].into_iter().chain(limit).chain([self.space.to_string()])
     }
 
     fn headroom(&self) -> String {
@@ -112,7 +116,13 @@ impl Answer<'_> {
     }
 
     pub(super) fn json(&self, verdict: Verdict, search: &Search) -> Value {
+        let checks = self
+            .judgement(search)
+            .checks
+            .into_iter()
+            .map(|(verdict, reason)| format!("{verdict:?}: {reason}."));
         json!({
+            "text": Vec::from_iter(checks.chain(self.conclusions())).join(" "),
             "verdict": verdict, "headroom": self.sustained / self.probes[0].rate, "search": search.json(), "stopped": self.stopped,
             "limit": self.limit, "space": self.space, "brokers": self.probes[0].brokers,
             "brokers_at_limit": self.failed.map(|failed| &failed.brokers),

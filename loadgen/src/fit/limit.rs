@@ -21,6 +21,8 @@ const STARVED_MIN: f64 = 0.1;
 const DISK_OCCUPIED_MIN: f64 = 0.4;
 /// A disk explains a p99 of up to this many of its commits.
 const COMMITS_IN_P99_MAX: f64 = 10.0;
+/// A device that is always busy with commits this slow is at its limit, however long the queue before it is.
+const SLOW_COMMIT_US: f64 = 10e3;
 /// A device that takes this many times the bytes in large writes was not limited by its bytes.
 const LARGE_WRITE_GAIN: f64 = 1.3;
 
@@ -32,6 +34,7 @@ pub struct Symptoms<'a> {
     consumer_busy: Option<f64>,
     /// Of the load generator's thread that wanted a core for longest: the shares in which it had one, and waited for one.
     generator: (f64, f64),
+    /// The p99 from the actual send, because the wait for a slot in flight only multiplies it. It is infinite if lingering explains the latency.
     p99_us: f64,
     brokers: &'a [BrokerLoad],
 }
@@ -47,7 +50,10 @@ impl<'a> Symptoms<'a> {
             are_consumers_behind: measured.stats.unread_consumers > 0 || end_to_end_us > 2.0 * p99_us,
             consumer_busy: measured.consumer_busy,
             generator: workers.max_by(|a, b| (a.0 + a.1).total_cmp(&(b.0 + b.1))).unwrap_or_default(),
-            p99_us,
+            p99_us: match p99_us > 2.0 * measured.linger.as_micros() as f64 {
+                true => measured.stats.service.percentile(99.0) as f64,
+                false => f64::INFINITY,
+            },
             brokers,
         }
     }
@@ -124,6 +130,7 @@ impl Limit {
         let explains = |disk: &DiskLoad| {
             if is_rate_held {
                 disk.commit_us * COMMITS_IN_P99_MAX >= seen.p99_us
+                    || disk.commit_us >= SLOW_COMMIT_US && disk.occupied() >= SATURATED
             } else {
                 disk.occupied() >= DISK_OCCUPIED_MIN
             }
@@ -274,6 +281,10 @@ mod tests {
             let limit = Limit::of(&seen).beside(&broker(0.0, 0.0, large_megabytes));
             assert_eq!(serde_json::json!(limit)["kind"], kind, "{seen:?}");
         }
+        let mut capped = broker(0.02, 0.0, 1.0);
+        (capped[0].disks[0].commits, capped[0].disks[0].commit_us) = (25.0, 40e3);
+        let limit = Limit::of(&Symptoms { p99_us: 600e3, ..held(&capped) }).beside(&idle);
+        assert!(matches!(limit, Limit::DiskWrites { .. }), "{limit:?}");
         let mut behind_a_slow_network = broker(0.0, 0.0, 100.0);
         behind_a_slow_network[0].disks[0].commits = 100.0;
         assert!(matches!(Limit::of(&on(&idle)).beside(&behind_a_slow_network), Limit::Unknown { .. }));

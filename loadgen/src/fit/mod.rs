@@ -18,7 +18,7 @@ use serde_json::Value;
 
 use crate::access::Access;
 use crate::cli::RunOptions;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, ClusterError};
 use crate::compress::Codec;
 use crate::gate::Verdict;
 use crate::interrupts::Interrupts;
@@ -199,7 +199,8 @@ pub fn fit(options: &FitOptions) -> Result<Verdict, RunError> {
         match prober.probe(rate, &mut search) {
             Ok(probe) => probes.push(probe),
             Err(error) => {
-                stopped = Some(error.to_string());
+                let is_interrupted = matches!(error, RunError::Cluster(ClusterError::Interrupted));
+                stopped = Some(if is_interrupted { "interrupted".into() } else { error.to_string() });
                 break;
             }
         }

@@ -98,7 +98,8 @@ pub fn runs(stored: &[&Point], shown: &[PointData], answers: &[Answer]) -> Vec<R
         }
         let headline =
             if data.name == "run" { data.broker.clone() } else { format!("{}, {}", data.broker, data.name) };
-        let figures = figures.join(", ") + ".";
+        let figures =
+            figures.join(", ") + "." + &String::from_iter(point.fit.iter().map(|text| format!(" {text}")));
         (!is_answered(point)).then(|| Run {
             point: index,
             headline,

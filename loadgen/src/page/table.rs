@@ -18,7 +18,7 @@ pub fn csv(points: &[Point]) -> Result<Vec<u8>, csv::Error> {
     out.write_record(
         names
             .chain(figures.iter().map(|figure| figure.name()))
-            .chain(["rate held", "workload", "warnings"])
+            .chain(["rate held", "workload", "warnings", "fit"])
             .map(text),
     )?;
     for point in points {
@@ -34,7 +34,10 @@ pub fn csv(points: &[Point]) -> Result<Vec<u8>, csv::Error> {
         let is_held = point.is_open_loop().then(|| !point.has_missed_rate() && point.failed_searches() == 0);
         row.push(is_held.map_or(String::new(), |is_held| is_held.to_string()));
         let warnings = Vec::from_iter(BTreeSet::from_iter(point.warnings())).join("; ");
-        row.extend([workload::sentence(&[point]), warnings].map(|words| text(&words)));
+        row.extend(
+            [workload::sentence(&[point]), warnings, point.fit.clone().unwrap_or_default()]
+                .map(|words| text(&words)),
+        );
         out.write_record(row)?;
     }
     out.into_inner().map_err(|error| error.into_error().into())

@@ -135,4 +135,7 @@ fn fit_does_not_pass_a_rate_that_the_consumers_cannot_process() {
     assert!(answer["headroom"].as_f64().unwrap() <= 0.3 && answer["stopped"].is_string(), "{answer:#}");
     assert_ne!(done.status.code(), Some(0), "{done:?}");
     assert_eq!(answer["search"]["probes"][0]["sustained"], false);
+    let report =
+        Program::new(env!("CARGO_BIN_EXE_thalweg-loadgen")).arg("report").arg(&file).output().unwrap();
+    assert!(String::from_utf8_lossy(&report.stdout).contains("Headroom:"), "{report:?}");
 }
