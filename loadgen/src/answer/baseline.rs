@@ -12,6 +12,9 @@ pub const SIDE: &str = "settings";
 pub const CURRENT: &str = "current";
 pub const ADVISED: &str = "advised";
 
+/// Pasted lines must not fill a disk that was sized for the current settings.
+const RECORD_GROWTH_MAX: f64 = 1.1;
+
 pub struct Baseline {
     /// Whether the current settings are not known to be worse, so that the lines are withheld.
     pub is_kept: bool,
@@ -40,6 +43,17 @@ impl Baseline {
         let holds = |point: &Point| !point.has_missed_rate() && point.failed_searches() == 0;
         if !holds(advised) {
             return keep(format!("measured again, {lines} did not always hold the rate"));
+        }
+        let record_bytes = |point: &Point| {
+            Some(point.mean("/batching/bytes_per_batch")? / point.mean("/batching/records_per_batch")?)
+        };
+        if let Some(growth) = record_bytes(advised).zip(record_bytes(current)).map(|(new, old)| new / old)
+            && growth > RECORD_GROWTH_MAX
+        {
+            let more = (growth - 1.0) * 100.0;
+            return keep(format!(
+                "{lines} makes smaller batches, in which the records take {more:.0} % more disk space and network"
+            ));
         }
         if current.repeats.len() > 1
             && current.repeats_below_rate() + current.failed_searches() == current.repeats.len()

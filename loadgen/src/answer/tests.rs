@@ -486,6 +486,24 @@ fn the_lines_must_beat_the_current_settings_when_they_are_measured_again() {
 }
 
 #[test]
+fn faster_lines_are_withheld_if_the_records_would_take_more_space() {
+    let all = points(&[("batch-bytes=16KiB", 100.0), ("batch-bytes=256KiB", 50.0)]);
+    let side = |(mut side, bytes): (Point, f64)| {
+        let batching = json!({ "bytes_per_batch": bytes, "records_per_batch": 10.0 });
+        side.repeats.iter_mut().for_each(|repeat| repeat["batching"] = batching.clone());
+        Point { table: "point batch-bytes=16KiB".into(), ..side }
+    };
+    let sides =
+        || points(&[("settings=current", 50.0), ("settings=advised", 100.0)]).into_iter().zip([3e3, 4.8e3]);
+    let found = answers(&all, |_| Plan { confirmations: sides().map(side).collect(), ..Plan::default() })
+        .answers
+        .remove(0);
+    assert!(
+        !pasted(&found).contains("batch.size") && found.baseline.unwrap().contains("60 % more disk space")
+    );
+}
+
+#[test]
 fn thread_counts_that_share_cores_with_the_load_are_ranked_by_their_cost_and_never_advised() {
     let mut all = points(&[("shards=1", 100.0), ("shards=2", 50.0)]);
     for (point, rate) in all.iter_mut().zip([1000, 500]) {
