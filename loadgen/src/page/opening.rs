@@ -20,6 +20,9 @@ pub struct Run {
     pub headline: String,
     pub figures: String,
     pub workload: String,
+    /// The answer of `fit`, with which `figures` ends.
+    #[serde(skip)]
+    pub fit: Option<String>,
 }
 
 /// A point's `--search-max`.
@@ -104,6 +107,7 @@ pub fn runs(stored: &[&Point], shown: &[PointData], answers: &[Answer]) -> Vec<R
             point: index,
             headline,
             figures,
+            fit: point.fit.clone(),
             workload: workload::sentence(&[point]),
         })
     };

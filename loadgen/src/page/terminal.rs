@@ -28,7 +28,11 @@ pub fn summary(page: &Page) -> String {
     }
     let probes = runs.iter().filter_map(|p| Some(answer::probes(&label(page, p), p.search.as_ref()?, false)));
     let sections = answer::sections(page).into_iter().chain(probes).chain([table(page, &runs)]);
-    joined(sections.chain([workloads(page), warnings]))
+    let fits = page
+        .runs
+        .iter()
+        .filter_map(|run| Some(answer::paragraph(&format!("{}: {}", run.headline, run.fit.as_ref()?), "")));
+    joined(sections.chain(fits).chain([workloads(page), warnings]))
 }
 
 /// The answers, and everything about every point.
