@@ -163,7 +163,7 @@ pub struct RunOptions {
     #[arg(long, value_name = "TEXT", requires_all = ["payload_file", "keyed"], conflicts_with_all = ["distinct_keys", "hot_keys"],
           allow_hyphen_values = true)]
     pub key_separator: Option<Delimiter>,
-    /// Upper bound of an uncompressed batch; a request carries one batch. With --keyed: batch.size
+    /// Upper bound of an uncompressed batch; a request carries one batch. With --keyed or --sticky: batch.size
     #[arg(long, default_value = "16KiB", value_parser = units::bytes)]
     pub batch_bytes: u64,
     /// With a rate: how long the oldest record of a batch may wait for it to fill
@@ -181,23 +181,26 @@ pub struct RunOptions {
     pub keys: u64,
     /// Send as the Java producer does: random keys select the partitions, each partition has its own batch, and
     /// a request carries the batches of all partitions of a broker
-    #[arg(long)]
+    #[arg(long, group = "as_java")]
     pub keyed: bool,
+    /// Send records without keys as the Java producer does: each topic fills a batch for one partition, and then picks another
+    #[arg(long, group = "as_java", conflicts_with_all = ["keys", "transaction"])]
+    pub sticky: bool,
     /// With --keyed: draw the keys from this many [default: a new key for each record]
     #[arg(long, value_name = "N", requires = "keyed", value_parser = clap::value_parser!(u64).range(1..))]
     pub distinct_keys: Option<u64>,
     /// With --keyed: skew the keys. With 2:30%, two keys get 30 % of the records
     #[arg(long, value_name = "KEYS:SHARE", requires = "keyed")]
     pub hot_keys: Option<HotKeys>,
-    /// With --keyed: max.request.size of each producer
-    #[arg(long, value_name = "SIZE", default_value = "1MiB", requires = "keyed", value_parser = units::bytes)]
+    /// With --keyed or --sticky: max.request.size of each producer
+    #[arg(long, value_name = "SIZE", default_value = "1MiB", requires = "as_java", value_parser = units::bytes)]
     pub max_request_bytes: u64,
-    /// With --keyed: buffer.memory of each producer
-    #[arg(long, value_name = "SIZE", default_value = "32MiB", requires = "keyed", value_parser = units::bytes)]
+    /// With --keyed or --sticky: buffer.memory of each producer
+    #[arg(long, value_name = "SIZE", default_value = "32MiB", requires = "as_java", value_parser = units::bytes)]
     pub buffer_bytes: u64,
-    /// With --keyed: unacknowledged records of each producer, as in an application that waits for its
+    /// With --keyed or --sticky: unacknowledged records of each producer, as in an application that waits for its
     /// acknowledgements. Without a rate, batches then shrink as partitions are added [default: as many as fit]
-    #[arg(long, value_name = "N", requires = "keyed", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "N", requires = "as_java", value_parser = clap::value_parser!(u64).range(1..))]
     pub buffer_records: Option<u64>,
     /// This percentage of each value is zeros, and the rest is random [default: values are text]
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u8).range(0..=100))]
@@ -472,7 +475,8 @@ impl RunOptions {
     }
 
     pub fn keyed_settings(&self) -> Option<Keyed> {
-        self.keyed.then_some(Keyed {
+        (self.keyed || self.sticky).then_some(Keyed {
+            is_sticky: self.sticky,
             distinct_keys: self.distinct_keys,
             max_request_bytes: self.max_request_bytes as usize,
             buffer_bytes: self.buffer_bytes as usize,

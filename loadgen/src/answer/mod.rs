@@ -270,6 +270,11 @@ fn doubts(points: &[&Point]) -> Vec<String> {
             "The load generator may have been the limit",
             "which can hide differences",
         ),
+        doubt(
+            |point| point.server["brokers"].as_u64() > Some(1),
+            "The brokers shared one disk",
+            "so it limits them earlier than a disk for each would",
+        ),
         doubt(|point| point.is_partial, "A run had not ended", "so its figures are preliminary"),
     ];
     doubts.into_iter().flatten().collect()

@@ -107,6 +107,13 @@ pub fn obstacle(parameter: &str, value: &str, config: &Value) -> Option<String> 
         "batch-bytes" if number? > REQUEST_BYTES_MAX => {
             "Java's producer and a broker take batches of at most 1MiB by default".into()
         }
+        "batch-bytes"
+            if config["compression"].as_str().is_some_and(|codec| codec != "none")
+                && config["keyed"].is_null() =>
+        {
+            "Java's batch.size counts compressed bytes, which only --set sticky=true or keyed=true imitates"
+                .into()
+        }
         "max-request-bytes" | "buffer-bytes" if number? < REQUEST_BYTES_MAX => {
             "Java's producer would refuse records that it takes by default".into()
         }
@@ -185,6 +192,20 @@ fn line(key: &str, value: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_size_of_compressed_batches_is_advised_only_if_it_was_counted_as_in_java() {
+        let is_advised = |compression: &str, keyed: Value| {
+            obstacle(
+                "batch-bytes",
+                "64KiB",
+                &serde_json::json!({ "compression": compression, "keyed": keyed }),
+            )
+            .is_none()
+        };
+        assert!(is_advised("none", Value::Null) && is_advised("zstd", serde_json::json!({})));
+        assert!(!is_advised("zstd", Value::Null));
+    }
 
     #[test]
     fn each_setting_is_listed_under_its_kafka_name_and_component() {

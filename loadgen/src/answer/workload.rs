@@ -71,8 +71,16 @@ impl Points<'_> {
 }
 
 fn producers(all: Points<'_>) -> Option<String> {
-    let keyed =
-        all.each(|point| Some(if point.config["keyed"].is_object() { "keyed" } else { "unkeyed" }.into()));
+    let keyed = all.each(|point| {
+        Some(
+            match &point.config["keyed"] {
+                keyed if keyed["is_sticky"] == true => "sticky",
+                Value::Object(_) => "keyed",
+                _ => "unkeyed",
+            }
+            .into(),
+        )
+    });
     let noun =
         keyed.filter(|keyed| keyed != "unkeyed").map_or("producer".into(), |keyed| keyed + " producer");
     let mut parts = vec![counted(&all.count("producers")?, &noun)];

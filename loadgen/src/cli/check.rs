@@ -86,8 +86,8 @@ impl RunOptions {
         let one_batch = self.batch_bytes.max(one_record);
         first_broken([
             (
-                (self.keyed || self.compressible.is_some()) && !writes,
-                "--keyed and --compressible need --producers above 0, or a --lag to write".to_string(),
+                (traffic.keyed.is_some() || self.compressible.is_some()) && !writes,
+                "--keyed, --sticky and --compressible need --producers above 0, or a --lag to write".to_string(),
             ),
             (
                 self.payload_file.is_some() && !writes,
@@ -112,11 +112,11 @@ impl RunOptions {
             (self.keyed && self.keys > 0, "--keyed cannot be used with --keys: use --distinct-keys".into()),
             (self.keyed && self.transaction > 0, "--keyed cannot be used with --transaction".into()),
             (
-                self.keyed && !(one_record..=200 << 20).contains(&self.max_request_bytes),
+                traffic.keyed.is_some() && !(one_record..=200 << 20).contains(&self.max_request_bytes),
                 format!("--max-request-bytes must be between {one_record}B (one record) and 200MiB"),
             ),
             (
-                self.keyed && !(one_batch..=4 << 30).contains(&self.buffer_bytes),
+                traffic.keyed.is_some() && !(one_batch..=4 << 30).contains(&self.buffer_bytes),
                 format!("--buffer-bytes must be between {one_batch}B (one batch) and 4GiB"),
             ),
             (

@@ -51,10 +51,16 @@ pub(super) fn translate(given: &ArgMatches) -> Result<Translation, String> {
         all.warnings.push(about(format!("stands for {used}")));
         let unread =
             Vec::from_iter(file.unread.iter().map(|(key, value)| thalweg_properties::shown_key(key, value)));
+        let has_login = file.unread.keys().any(|key| thalweg_security::client::is_key(key));
+        let hint = if has_login && !file.is_given("command-config") {
+            "; name the file with --command-config too, for its security settings"
+        } else {
+            ""
+        };
         if !unread.is_empty() {
             all.warnings.push(format!(
                 "warning: {}",
-                about(format!("these keys have no effect: {}", unread.join(", ")))
+                about(format!("these keys have no effect: {}{hint}", unread.join(", ")))
             ));
         }
         all.words.extend(file.words);
@@ -115,7 +121,10 @@ impl File<'_> {
             None => self.number("max.in.flight.requests.per.connection")?,
         };
         self.take_numbers(&PRODUCER)?;
-        if self.is_given("keyed") {
+        if !self.is_given("keys") && !self.is_given("transaction") {
+            if !self.is_given("keyed") {
+                self.switch_on("sticky");
+            }
             self.take_numbers(&KEYED_PRODUCER)?;
         }
         if let Some(codec) =

@@ -85,9 +85,12 @@ impl Answer<'_> {
         let stopped =
             self.stopped.as_ref().map_or(String::new(), |why| format!(" The search has ended early: {why}."));
         match factor {
+            ..1.0 if self.is_limited_by_load_generator() => {
+                format!("Headroom: unknown. The load generator has shown only {sustained}.{stopped}")
+            }
             0.0 => format!("Headroom: none, and no lower rate has met the limits either.{stopped}"),
             ..1.0 => format!(
-                "Headroom: none. The cluster sustains {at_least}{sustained}, which is {:.0} % of the rate.{stopped}",
+                "Headroom: none. The cluster sustains {sustained}, which is {:.0} % of the rate.{stopped}",
                 (factor * 100.0).floor()
             ),
             _ => format!(

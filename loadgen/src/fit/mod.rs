@@ -162,7 +162,7 @@ impl Prober<'_> {
         (large.keyed, large.verify, large.transaction, large.abort_every) = (false, false, 0, 0);
         (large.consumers, large.groups, large.commit, large.commit_interval, large.consumer_config) =
             (0, 1, false, None, None);
-        large.assignor = None;
+        (large.assignor, large.sticky) = (None, false);
         (large.processing_time, large.fetch_min_bytes, large.fetch_max_wait, large.limits) =
             Default::default();
         Ok(self.run(large)?.0.brokers)
@@ -170,7 +170,10 @@ impl Prober<'_> {
 }
 
 pub fn fit(options: &FitOptions) -> Result<Verdict, RunError> {
-    let run = &options.run;
+    let mut run = options.run.clone();
+    // The size of the batches decides the requests, and how well the records compress.
+    run.sticky |= !run.keyed && run.keys == 0 && run.transaction == 0;
+    let run = &run;
     let rate = run.traffic().map_err(RunError::Options)?.offered_records_per_second();
     let rate = rate.ok_or_else(|| {
         RunError::Options("fit needs producers with a --rate, such as 100000/s or 50MB/s".into())
@@ -219,7 +222,10 @@ pub fn fit(options: &FitOptions) -> Result<Verdict, RunError> {
         }
         limit => limit,
     });
-    let space = Space::of(&probes[0].measured, &probes[0].brokers, options.retention, &disks);
+    let mut space = Space::of(&probes[0].measured, &probes[0].brokers, options.retention, &disks);
+    if run.compression != Codec::None && run.payload_file.is_none() && run.compressible.is_none() {
+        space.leave_open("generated values do not compress as yours do; name a sample with --payload-file, or use --compressible");
+    }
     let answer = Answer { probes: &probes, sustained, failed, limit, stopped, space };
     report::print(&answer.text())?;
     let verdict = answer.judgement(&search).print()?;

@@ -30,6 +30,9 @@ pub struct Space {
     least_room: Option<(i32, f64)>,
     /// The same if disks of equal size on one host are one disk.
     least_shared_room: Option<(i32, f64)>,
+    /// The `retention.ms` that the figures assume, and the cluster's default if that differs.
+    retention_ms: u64,
+    default_retention_ms: Option<i64>,
     /// A setting of the topic with which the rate and the retention do not decide the space.
     obstacle: Option<(Verdict, String)>,
 }
@@ -66,8 +69,17 @@ impl Space {
             per_broker: (retained + slack) * fullest_share(partitions, replicas, disks.len(), loads),
             least_room,
             least_shared_room,
+            retention_ms: retention.as_millis() as u64,
+            default_retention_ms: target
+                .setting("retention.ms")
+                .and_then(|ms| ms.parse().ok())
+                .filter(|ms| *ms != retention.as_millis() as i64),
             obstacle: obstacle(measured, all / partitions as f64, number("retention.bytes")),
         }
+    }
+
+    pub fn leave_open(&mut self, reason: &str) {
+        self.obstacle = Some((Verdict::Undecided, reason.into()));
     }
 
     pub fn check(&self) -> (Verdict, String) {
@@ -150,7 +162,14 @@ impl fmt::Display for Space {
             "Disk space: {retained} at {:.0} bytes a record and replication factor {}, and up to {slack} in segments that have not expired \
              as a whole. The fullest broker gets {each}, which takes a disk of {disk}.",
             self.record, self.replication_factor
-        )
+        )?;
+        self.default_retention_ms.map_or(Ok(()), |default| {
+            write!(
+                f,
+                " Set retention.ms={} on the topics, because the cluster's default is {default}.",
+                self.retention_ms
+            )
+        })
     }
 }
 
@@ -222,6 +241,8 @@ mod tests {
         ] {
             assert_eq!(with(&[setting]).check().0, verdict, "{setting:?}");
         }
+        let is_named = |ms| with(&[("retention.ms", ms)]).to_string().contains("Set retention.ms=100000 ");
+        assert_eq!(["30000", "100000", "-1"].map(is_named), [true, false, true]);
         let tiered = |ms| with(&[("remote.storage.enable", "true"), ("local.retention.ms", ms)]).retained;
         assert_eq!([tiered("10000"), tiered("-2")], [15e6, 150e6]);
     }

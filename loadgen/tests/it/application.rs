@@ -72,6 +72,15 @@ fn an_applications_files_replace_the_defaults_and_its_group_is_not_joined() {
 }
 
 #[test]
+fn an_applications_producer_batches_as_javas_does_also_without_keys() {
+    let is_sticky = |more| with_files(b"", b"", more).unwrap().0.keyed_settings().map(|it| it.is_sticky);
+    assert_eq!(["", "--keyed", "--transaction 5"].map(is_sticky), [Some(true), Some(false), None]);
+    let load = "--sticky --verify --consumers 1 --record-size 100 --rate 2000/s --warmup 0s --duration 200ms --drain 60s";
+    let audit = measure(&broker(storing(4)), load).audit.unwrap();
+    assert!(audit.is_clean() && audit.found == 400, "{audit:?}");
+}
+
+#[test]
 fn an_application_that_commits_by_itself_commits_all_the_time() {
     let (run, _) = with_files(b"", b"group.id=billing\nenable.auto.commit=false", "").unwrap();
     assert_eq!(run.effective_commit_interval(), Some(ms(0)));
@@ -126,6 +135,12 @@ fn fit_does_not_pass_a_rate_that_the_consumers_cannot_process() {
     };
     let refused = fit("--rate 1/s --topic orders");
     assert!(String::from_utf8_lossy(&refused.stderr).contains("does not take --topic"), "{refused:?}");
+
+    let generated = fit("--rate 400/s --compression lz4 --warmup 0s --duration 300ms --max-bytes 50KB");
+    assert!(
+        String::from_utf8_lossy(&generated.stdout).contains("undecided: generated values"),
+        "{generated:?}"
+    );
 
     // The budget ends the search early.
     let done = fit(

@@ -45,6 +45,9 @@ pub enum Goal {
 /// The settings of producers that batch as the Java producer does.
 #[derive(Debug, Clone, Copy, serde::Serialize)]
 pub struct Keyed {
+    /// The records have no keys, and stay with one partition for a batch's worth of bytes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_sticky: bool,
     /// `None` for a new random key in each record.
     pub distinct_keys: Option<u64>,
     pub max_request_bytes: usize,

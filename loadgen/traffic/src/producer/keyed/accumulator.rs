@@ -31,6 +31,8 @@ pub struct Limits {
     pub buffer_records: u64,
     pub linger_ns: u64,
     pub is_compressed: bool,
+    /// A record's partition counts only when its topic moves on to another (KIP-794).
+    pub is_sticky: bool,
 }
 
 impl Limits {
@@ -160,6 +162,8 @@ pub struct Accumulator {
     nodes: Vec<Node>,
     /// The estimated compression ratio of each topic.
     ratios: Vec<f32>,
+    /// For each topic: the partition that gets its records without keys, and the estimated bytes that it has got in a row.
+    sticky: Vec<Option<(usize, usize)>>,
     free_bytes: usize,
     free_records: u64,
     is_exhausted: bool,
@@ -172,11 +176,13 @@ pub struct Accumulator {
 impl Accumulator {
     /// `topics` has the topic index of each partition. All partitions start on node 0.
     pub fn new(limits: Limits, topics: &[usize]) -> Self {
+        let topic_count = topics.iter().max().map_or(0, |last| last + 1);
         let mut accumulator = Self {
             limits,
             partitions: topics.iter().map(|&topic| Partition { topic, ..Partition::default() }).collect(),
             nodes: Vec::new(),
-            ratios: vec![1.0; topics.iter().max().map_or(0, |last| last + 1)],
+            ratios: vec![1.0; topic_count],
+            sticky: vec![None; topic_count],
             free_bytes: limits.buffer_bytes,
             free_records: limits.buffer_records,
             is_exhausted: false,
@@ -208,12 +214,34 @@ impl Accumulator {
         if self.is_exhausted {
             self.unblocked_ns = now_ns;
         }
-        self.is_exhausted = self.free_records == 0 || !self.place(record);
+        self.is_exhausted = self.free_records == 0
+            || !if self.limits.is_sticky { self.place_sticky(record) } else { self.place(record) };
         self.free_records -= u64::from(!self.is_exhausted);
         !self.is_exhausted
     }
 
+    /// As Java's `BuiltInPartitioner`: it moves on after `batch.size` bytes once the batch is complete, and after twice that in any case.
+    fn place_sticky(&mut self, record: Record) -> bool {
+        let (topic, limit) = (self.partitions[record.partition].topic, self.limits.batch_bytes);
+        let stays = |(partition, bytes): &(usize, usize)| {
+            let is_open = self.partitions[*partition].batches.back().is_some_and(|last| !last.is_closed);
+            *bytes < limit || is_open && *bytes < 2 * limit
+        };
+        let (partition, bytes) = self.sticky[topic].filter(stays).unwrap_or((record.partition, 0));
+        let last = |this: &Self| {
+            let batches = &this.partitions[partition].batches;
+            (batches.len(), batches.back().map_or(0, |last| last.estimated_bytes(&this.limits)))
+        };
+        let before = last(self);
+        let is_placed = self.place(Record { partition, ..record });
+        let after = last(self);
+        let added = if after.0 == before.0 { after.1 - before.1 } else { after.1 };
+        self.sticky[topic] = Some((partition, bytes + added));
+        is_placed
+    }
+
     /// Returns false if the record needs a new batch and the buffer memory is exhausted.
+    #[inline]
     fn place(&mut self, record: Record) -> bool {
         // The caller appends lazily, but an application would have done so on schedule.
         let appended_ns = record.scheduled_ns.max(self.unblocked_ns);

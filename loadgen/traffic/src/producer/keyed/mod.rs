@@ -1,4 +1,4 @@
-//! A producer that batches and sends keyed records as the Java producer does (`--keyed`).
+//! A producer that batches and sends keyed records as the Java producer does (`--keyed`), or records without keys (`--sticky`).
 //!
 //! It writes to all partitions of the run. Its [`records`] wait in the [`accumulator`], and each connection
 //! has a [`sender`] and a [`receiver`]. In a closed loop, it imitates an application that calls `send` as fast
@@ -94,6 +94,7 @@ impl KeyedProducer {
             buffer_bytes: keyed.buffer_bytes,
             buffer_records: keyed.buffer_records.unwrap_or(u64::MAX),
             linger_ns: traffic.linger.as_nanos() as u64,
+            is_sticky: keyed.is_sticky,
             is_compressed: traffic.codec != Codec::None,
         };
         let topic_of: Vec<usize> = plan.placed.iter().map(|placed| placed.topic).collect();
@@ -106,6 +107,7 @@ impl KeyedProducer {
             topics: (0..plan.topics.len()).map(|topic| start_of(topic)..start_of(topic + 1)).collect(),
             distinct_keys: keyed.distinct_keys,
             hot_keys: keyed.hot_keys,
+            has_keys: !keyed.is_sticky,
             values: Values::new(traffic, plan.run, assignment.number),
             codec: traffic.codec,
         };

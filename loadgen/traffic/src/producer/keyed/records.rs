@@ -26,6 +26,8 @@ pub struct Records {
     pub topics: Vec<Range<usize>>,
     pub distinct_keys: Option<u64>,
     pub hot_keys: Option<HotKeys>,
+    /// Otherwise the generated keys only draw a random partition.
+    pub has_keys: bool,
     pub values: Values,
     pub codec: Codec,
 }
@@ -57,7 +59,8 @@ impl Records {
 
     /// The size of a record's value, of its header if it has one, and of what its key has beyond a generated one.
     pub fn payload_bytes(&self, number: u64) -> usize {
-        let key_bytes = self.values.key(number).map_or(KEY_BYTES, <[u8]>::len);
+        let key_bytes =
+            self.values.key(number).map_or(if self.has_keys { KEY_BYTES } else { 0 }, <[u8]>::len);
         (self.values.bytes(number) + self.values.time_bytes() + key_bytes).saturating_sub(KEY_BYTES)
     }
 
@@ -81,7 +84,7 @@ impl Records {
                 number,
                 index,
                 delta_ms: delta_ns / NS_PER_MS,
-                key: Some(self.values.key(number).unwrap_or(&generated)),
+                key: self.has_keys.then(|| self.values.key(number).unwrap_or(&generated)),
                 identity: Verifiable { sequence: first.sequence + index as u64, unix_us, ..first },
                 timed: Some(Timed { first_unix_us: unix_us, ..stamp.timed }),
             };
@@ -151,6 +154,7 @@ mod tests {
             topics: vec![0..16, 16..19],
             distinct_keys: None,
             hot_keys: None,
+            has_keys: true,
             values: Values::of(Source::fixed(55), 0, false, true),
             codec: Codec::None,
         }

@@ -9,6 +9,7 @@ const LIMITS: Limits = Limits {
     buffer_records: u64::MAX,
     linger_ns: 5000,
     is_compressed: false,
+    is_sticky: false,
 };
 
 fn append(accumulator: &mut Accumulator, partition: usize, count: u64, at_ns: u64) {
@@ -192,4 +193,20 @@ fn the_limit_of_records_flushes_and_blocks_until_some_are_acknowledged() {
     assert!(!accumulator.append(next, 300));
     accumulator.release(&batches[1]);
     assert_eq!([(); 3].map(|()| accumulator.append(next, 400)), [true, true, false]);
+}
+
+#[test]
+fn records_without_keys_stay_with_one_partition_of_their_topic_until_its_batch_is_complete() {
+    let mut accumulator = Accumulator::new(Limits { is_sticky: true, ..LIMITS }, &[0, 0, 1]);
+    let sizes = |accumulator: &Accumulator| {
+        Vec::from_iter(accumulator.queued().map(|it| (it.partition, it.numbers.len())))
+    };
+    for (partition, count) in [(0, 1), (2, 1), (1, 8)] {
+        append(&mut accumulator, partition, count, 100);
+    }
+    assert_eq!(sizes(&accumulator), [(0, 8), (0, 1), (2, 1)]);
+    drain_shrunk(&mut accumulator, 0, 100);
+    drain_shrunk(&mut accumulator, 0, 100);
+    append(&mut accumulator, 1, 2, 100);
+    assert_eq!(sizes(&accumulator), [(1, 2)]);
 }
