@@ -68,8 +68,8 @@ def data_under_tmp_is_named_and_not_replaced(installation: Installation) -> None
         (former / "meta.properties").touch()
         said = installation.run(command, 1)
         expect(f"`{command}` prints the line to set", f"  {key}={former}\n" in said, said)
-    for heading in ("### Start three brokers with ZooKeeper", "### Start three brokers with KRaft"):
-        installation.run(documented(ROOT / "docs/cluster.md", heading)[0], 1)
+    for page, store in (("docs/zookeeper.md", "ZooKeeper"), ("docs/kraft.md", "KRaft")):
+        installation.run(documented(ROOT / page, f"## Start three brokers with {store}")[0], 1)
     expect("nothing is created", not (installation.home / "data").exists(), "data/")
 
 
@@ -82,7 +82,7 @@ def a_start_in_another_directory_is_refused(installation: Installation) -> None:
 
 def the_zookeeper_recipe_is_on_loopback_and_outside_tmp(installation: Installation) -> None:
     home = installation.home
-    installation.run(documented(ROOT / "docs/cluster.md", "### Start three brokers with ZooKeeper")[0])
+    installation.run(documented(ROOT / "docs/zookeeper.md", "## Start three brokers with ZooKeeper")[0])
     logs = [home / f"logs/{n}/kafkaServer.out" for n in (1, 2, 3)]
     eventually("the brokers start", lambda: all(log.exists() and "started: cluster" in log.read_text("utf-8") for log in logs))
     for port in (installation.zookeeper_port, *range(installation.port + 2, installation.port + 5)):

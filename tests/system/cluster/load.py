@@ -123,7 +123,7 @@ class RackConsumer:
     """Reads from the replica in its rack, if there is one.
 
     When that replica becomes the leader, librdkafka may move the partition to the former leader and leave it there
-    (docs/cluster.md, "Known librdkafka problems"). `is_stuck` tells so from the client's own statistics.
+    (docs/troubleshooting.md, "Known librdkafka problems"). `is_stuck` tells so from the client's own statistics.
     """
 
     def __init__(self, bootstrap: str, topic: str, offsets: list[int]) -> None:

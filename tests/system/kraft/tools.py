@@ -2,7 +2,7 @@
 
     kraft-tools [--keep] [PART...]
 
-    page     the commands of "Start three brokers with KRaft" in docs/cluster.md, with other ports and directories
+    page     the commands of "Start three brokers with KRaft" in docs/kraft.md, with other ports and directories
     tools    kafka-features.sh, kafka-metadata-quorum.sh, kafka-cluster.sh and kafka-topics.sh against the tools of Kafka 4.4.0
     doctor   `thalweg doctor --bootstrap-server` against Kafka 4.4.0 with KRaft, and against Kafka 3.2.0 with ZooKeeper
 
@@ -202,7 +202,7 @@ def page(home: Path) -> None:
         file.write_text(localized(file.read_text(encoding="utf-8")), encoding="utf-8")
     for file in (ROOT / "config").glob("*.properties"):
         (home / "config" / file.name).write_text(localized(file.read_text(encoding="utf-8")), encoding="utf-8")
-    start, use = map(localized, documented(ROOT / "docs/cluster.md", "### Start three brokers with KRaft"))
+    start, use = map(localized, documented(ROOT / "docs/kraft.md", "## Start three brokers with KRaft"))
     try:
         run(home, start)
         eventually("the brokers start",
@@ -222,7 +222,7 @@ def page(home: Path) -> None:
                 is_server = (process / "comm").read_text().strip() in ("java", "thalweg-server")
                 if is_server and (process / "cwd").resolve() == home.resolve():
                     os.kill(int(process.name), signal.SIGKILL)
-    print("ok  the commands of docs/cluster.md start a controller and three brokers")
+    print("ok  the commands of docs/kraft.md start a controller and three brokers")
 
 
 PARTS = {"page": page, "tools": tools, "doctor": doctor}
