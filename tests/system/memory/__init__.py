@@ -1,1 +1,1 @@
-"""The memory table of docs/operate.md, held against a broker."""
+"""The memory table of docs/troubleshooting.md, held against a broker."""

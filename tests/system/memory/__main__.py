@@ -1,4 +1,4 @@
-"""Holds the memory table of docs/operate.md against a broker at each limit.
+"""Holds the memory table of docs/troubleshooting.md against a broker at each limit.
 
     memory [--only NAME]
 

@@ -1,4 +1,4 @@
-"""Reads the memory table of docs/operate.md."""
+"""Reads the memory table of docs/troubleshooting.md, and the figure for full load in docs/operate.md."""
 
 import re
 from collections.abc import Mapping
@@ -34,11 +34,12 @@ class Row(NamedTuple):
         return settings[self._find("`_`", r"([a-z.]+)")]
 
 
-def read_section() -> str:
+def read_section(page: str, heading: str) -> str:
     """Without the targets of links."""
-    section = (ROOT / "docs/operate.md").read_text(encoding="utf-8").partition("\n## Memory\n")[2].partition("\n#")[0]
+    section = (ROOT / page).read_text(encoding="utf-8").partition(f"\n{heading}\n")[2].partition("\n#")[0]
     return re.sub(r"\[(.*?)\]\(.*?\)", r"\1", section)
 
 
-TABLE = {use: Row(use, limit) for use, limit in re.findall(r"^\| (.*?) \| (.*) \|$", read_section(), re.MULTILINE)[1:]}
-FULL_LOAD = Row("the text above the table", read_section().partition("|")[0])
+LIMITS = read_section("docs/troubleshooting.md", "## Memory limits")
+TABLE = {use: Row(use, limit) for use, limit in re.findall(r"^\| (.*?) \| (.*) \|$", LIMITS, re.MULTILINE)[1:]}
+FULL_LOAD = Row("Memory in docs/operate.md", read_section("docs/operate.md", "## Memory"))
