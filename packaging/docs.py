@@ -13,7 +13,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 # For those who change Thalweg, not for those who use it.
-ABSENT = {"develop.md", "decisions.md"}
+ABSENT = {"develop.md", "decisions.md", "protocol-notes.md"}
 NAME = r"(?:kafka|zookeeper)-[\w-]+\.sh|thalweg(?:-server|-loadgen)?"
 COMMAND = re.compile(rf"(?<![\w/])(?:scripts|target/release)/({NAME})(?![\w/])")
 LINK = re.compile(r"(?<!!)\[([^\]]*)\]\(([^)\s]+)\)")
