@@ -7,7 +7,7 @@ use crate::plan::Traffic;
 use crate::worker::{ConsumerJob, Jobs, ProducerJob};
 
 /// Distributes producers and consumers over the workers. Each gets one task (lane) per broker that leads any
-/// of its partitions; a keyed producer or the member of a group gets a single task.
+/// of its partitions; a keyed or transactional producer or the member of a group gets a single task.
 pub(super) fn divide(
     traffic: &Traffic,
     has_members: bool,
@@ -16,9 +16,9 @@ pub(super) fn divide(
     cpus: &[usize],
 ) -> Vec<Jobs> {
     let by_leader = by_leader(placed);
-    let lanes: Vec<Vec<u32>> = match traffic.keyed {
-        Some(_) => vec![(0..placed.len() as u32).collect()],
-        None => by_leader.values().cloned().collect(),
+    let lanes: Vec<Vec<u32>> = match traffic.keyed.is_some() || traffic.transaction_records > 0 {
+        true => vec![(0..placed.len() as u32).collect()],
+        false => by_leader.values().cloned().collect(),
     };
     let of = (traffic.producers * lanes.len()) as u32;
     let mut producers = Vec::new();

@@ -32,6 +32,13 @@ fn assert_exactly_once(m: &Measured) {
     assert!(!m.has_failed() && m.stats.unknown_records == 0, "{:?}", m.warnings());
 }
 
+#[test]
+fn a_producer_has_one_transaction_over_all_brokers() {
+    let m = run(&[], &format!("{EXACT} --transaction 100"));
+    assert_exactly_once(&m);
+    assert_eq!(m.stats.transaction_markers, 8, "each of two transactions reaches all four partitions");
+}
+
 fn moved(m: &Measured) -> Vec<&str> {
     let mut all: Vec<_> = m.pauses.0.iter().flat_map(|p| &p.moved_partitions).map(String::as_str).collect();
     all.sort_unstable();

@@ -151,7 +151,9 @@ impl Router {
             let partitions = slots.iter().map(|slot| self.partitions[*slot]).collect();
             match Connection::open(self.plan.traffic.driver, leader, &self.plan.access).await {
                 Ok(connection) => links.push(Link { connection, partitions }),
-                Err(error) => return Err((partitions, error)),
+                Err(error) => {
+                    return Err((partitions, io::Error::new(error.kind(), format!("{leader}: {error}"))));
+                }
             }
         }
         Ok(Route { links, link_of, left_out, disruption: RefCell::new(None), has_errors: Cell::new(false) })

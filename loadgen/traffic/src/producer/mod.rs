@@ -1,4 +1,4 @@
-//! One producer. It sends batches round-robin to the partitions that one broker led at the start.
+//! One producer. It sends batches round-robin to the partitions that one broker led at the start, or with transactions to all.
 //!
 //! In a closed loop, a send starts as soon as an in-flight slot is free. In an open loop, every record has a
 //! scheduled time, and a batch is sent when it is full or its oldest record has waited for `linger`. Any
