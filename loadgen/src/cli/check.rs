@@ -110,7 +110,7 @@ impl RunOptions {
             (traffic.processing_time > Duration::from_secs(60), "--processing-time must not exceed 1m".into()),
             (self.effective_fetch_wait() >= self.drain && self.fetch_max_wait.is_some(), "--fetch-max-wait must be below --drain".into()),
             (self.keyed && self.keys > 0, "--keyed cannot be used with --keys: use --distinct-keys".into()),
-            (self.keyed && self.transaction > 0, "--keyed cannot be used with --transaction".into()),
+            (self.keyed && self.transaction > 0, "--keyed cannot be used with --transaction; measure the keys and the transactions in a run each".into()),
             (
                 traffic.keyed.is_some() && !(one_record..=200 << 20).contains(&self.max_request_bytes),
                 format!("--max-request-bytes must be between {one_record}B (one record) and 200MiB"),

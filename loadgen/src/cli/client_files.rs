@@ -120,6 +120,11 @@ impl File<'_> {
             Some(given) => Some(u64::from(*given)),
             None => self.number("max.in.flight.requests.per.connection")?,
         };
+        if self.unread.remove("transactional.id").is_some() && !self.is_given("transaction") {
+            return Err(
+                "it has a transactional.id; add --transaction with the records of one transaction".into()
+            );
+        }
         self.take_numbers(&PRODUCER)?;
         if !self.is_given("keys") && !self.is_given("transaction") {
             if !self.is_given("keyed") {

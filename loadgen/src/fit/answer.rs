@@ -81,7 +81,11 @@ impl Answer<'_> {
     fn headroom(&self) -> String {
         let (factor, sustained) = (self.sustained / self.probes[0].rate, self.rate(self.sustained));
         let at_least =
-            if self.failed.is_none() || self.is_limited_by_load_generator() { "at least " } else { "" };
+            if self.failed.is_none() || self.stopped.is_some() || self.is_limited_by_load_generator() {
+                "at least "
+            } else {
+                ""
+            };
         let stopped =
             self.stopped.as_ref().map_or(String::new(), |why| format!(" The search has ended early: {why}."));
         match factor {
@@ -90,7 +94,7 @@ impl Answer<'_> {
             }
             0.0 => format!("Headroom: none, and no lower rate has met the limits either.{stopped}"),
             ..1.0 => format!(
-                "Headroom: none. The cluster sustains {sustained}, which is {:.0} % of the rate.{stopped}",
+                "Headroom: none. The cluster sustains {at_least}{sustained}, which is {:.0} % of the rate.{stopped}",
                 (factor * 100.0).floor()
             ),
             _ => format!(

@@ -15,6 +15,8 @@ use crate::units::figure;
 const SATURATED: f64 = 0.8;
 /// A shard that has to finish its work between two commits limits the rate from this share on.
 const SHARD_LIMITING: f64 = 0.6;
+/// A consumer that is less busy has hardly a queue, even in a burst.
+const CONSUMER_QUEUEING: f64 = 0.2;
 /// A thread that waits for a core for less than this share has one to itself.
 const STARVED_MIN: f64 = 0.1;
 /// Commits also wait for the journal's space, which does not count as the time of a write.
@@ -31,6 +33,7 @@ pub struct Symptoms<'a> {
     is_rate_held: bool,
     is_throttled: bool,
     are_consumers_behind: bool,
+    has_transactions: bool,
     consumer_busy: Option<f64>,
     /// Of the load generator's thread that wanted a core for longest: the shares in which it had one, and waited for one.
     generator: (f64, f64),
@@ -48,6 +51,7 @@ impl<'a> Symptoms<'a> {
             is_rate_held: measured.is_rate_held() == Some(true),
             is_throttled: measured.throttle.responses > 0,
             are_consumers_behind: measured.stats.unread_consumers > 0 || end_to_end_us > 2.0 * p99_us,
+            has_transactions: measured.stats.transaction_markers > 0,
             consumer_busy: measured.consumer_busy,
             generator: workers.max_by(|a, b| (a.0 + a.1).total_cmp(&(b.0 + b.1))).unwrap_or_default(),
             p99_us: match p99_us > 2.0 * measured.linger.as_micros() as f64 {
@@ -63,6 +67,8 @@ impl<'a> Symptoms<'a> {
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum Limit {
     Quota,
+    /// Records wait for the end of theirs.
+    Transactions,
     Consumers {
         busy: Option<f64>,
     },
@@ -154,7 +160,10 @@ impl Limit {
         } else if let Some((broker, _, load)) = starving {
             Self::BrokerCores { broker, starved: load.starved }
         } else if is_rate_held && seen.are_consumers_behind {
-            Self::Consumers { busy: seen.consumer_busy }
+            match seen.consumer_busy.filter(|busy| *busy >= CONSUMER_QUEUEING) {
+                None if seen.has_transactions => Self::Transactions,
+                busy => Self::Consumers { busy },
+            }
         } else if let Some(busiest) = busier_than_devices {
             of_shard(busiest)
         } else if let Some((broker, index, load)) = disks
@@ -192,6 +201,9 @@ impl fmt::Display for Limit {
         let megabytes = |bytes: f64| format!("{} MB/s", figure(bytes / 1e6));
         f.write_str(&match self {
             Self::Quota => "a client quota. Raise that of the load generator's user".into(),
+            Self::Transactions => {
+                "the transactions, because consumers get a record only after its commit. Commit after fewer records; a lower rate only takes longer to fill one".into()
+            }
             Self::Consumers { busy: Some(busy) } => format!(
                 "the consumers. The busiest was processing for {} of the time. Add consumers and partitions, or spread the keys",
                 percent(*busy)
@@ -272,6 +284,16 @@ mod tests {
             (Symptoms { generator: (0.95, 0.0), ..on(&busy) }, 0.0, "load_generator"),
             (Symptoms { consumer_busy: Some(1.0), ..held(&idle) }, 0.0, "consumers"),
             (Symptoms { are_consumers_behind: true, ..held(&idle) }, 0.0, "consumers"),
+            (
+                Symptoms {
+                    are_consumers_behind: true,
+                    has_transactions: true,
+                    consumer_busy: Some(0.0),
+                    ..held(&idle)
+                },
+                0.0,
+                "transactions",
+            ),
             (Symptoms { is_throttled: true, ..on(&idle) }, 0.0, "quota"),
             (Symptoms { p99_us: 5e3, ..held(&idle) }, 200.0, "disk_writes"),
             (Symptoms { p99_us: 50e3, ..held(&idle) }, 200.0, "unknown"),

@@ -25,6 +25,7 @@ use crate::interrupts::Interrupts;
 use crate::measured::{Code, Measured};
 use crate::output::{Kind, Output};
 use crate::payload::Sizes;
+use crate::plan::Traffic;
 use crate::run::{self, RunError};
 use crate::sweep::failure::{self, Failure};
 use crate::sweep::search::{Limits, Search};
@@ -69,6 +70,9 @@ pub struct FitOptions {
     /// How long the application keeps its records, such as 7d
     #[arg(long, value_name = "TIME", value_parser = units::duration)]
     pub retention: Duration,
+    /// The size of the disk that each broker will have [default: the room on its present disks]
+    #[arg(long, value_name = "SIZE", value_parser = units::bytes)]
+    pub disk_bytes: Option<u64>,
     #[command(flatten)]
     pub run: RunOptions,
 }
@@ -169,13 +173,29 @@ impl Prober<'_> {
     }
 }
 
+/// Why the application's records will not compress as the measured ones have.
+fn unlike_compression(run: &RunOptions, traffic: &Traffic, measured: &Measured) -> Option<&'static str> {
+    let batching = measured.batching().filter(|_| run.compression != Codec::None)?;
+    if run.payload_file.is_none() && run.compressible.is_none() {
+        Some(
+            "generated values do not compress as yours do; name a sample with --payload-file, or use --compressible",
+        )
+    } else if traffic.repeats_values_in(batching.records_per_batch, measured.target.partitions) {
+        Some(
+            "the values of --payload-file repeat within a batch, and compress better than yours do; use a larger sample",
+        )
+    } else {
+        (traffic.keyed.is_none()).then_some("with --transaction or --keys, batches do not compress as Java's do; find the disk space without them")
+    }
+}
+
 pub fn fit(options: &FitOptions) -> Result<Verdict, RunError> {
     let mut run = options.run.clone();
     // The size of the batches decides the requests, and how well the records compress.
     run.sticky |= !run.keyed && run.keys == 0 && run.transaction == 0;
     let run = &run;
-    let rate = run.traffic().map_err(RunError::Options)?.offered_records_per_second();
-    let rate = rate.ok_or_else(|| {
+    let traffic = run.traffic().map_err(RunError::Options)?;
+    let rate = traffic.offered_records_per_second().ok_or_else(|| {
         RunError::Options("fit needs producers with a --rate, such as 100000/s or 50MB/s".into())
     })?;
     if run.topic_config.iter().any(|(key, _)| key == "retention.ms") {
@@ -214,7 +234,10 @@ pub fn fit(options: &FitOptions) -> Result<Verdict, RunError> {
         probes.iter().filter(|probe| probe.violation.is_none()).map(|probe| probe.rate).fold(0.0, f64::max);
     // Of two probes at one rate, one that has missed it shows the limit more clearly.
     let is_held = |probe: &Probe| probe.measured.is_rate_held();
-    let failed = probes.iter().filter(|probe| probe.rate > sustained);
+    // If no rate has helped, the lowest one says nothing about the application.
+    let failed = probes
+        .iter()
+        .filter(|probe| probe.rate > sustained && (sustained > 0.0 || probe.rate >= probes[0].rate));
     let failed = failed.min_by(|a, b| a.rate.total_cmp(&b.rate).then(is_held(a).cmp(&is_held(b))));
     let limit = failed.map(|failed| match Limit::of(&Symptoms::of(&failed.measured, &failed.brokers)) {
         disk @ Limit::Disk { .. } if stopped.is_none() => {
@@ -223,9 +246,10 @@ pub fn fit(options: &FitOptions) -> Result<Verdict, RunError> {
         limit => limit,
     });
     let mut space = Space::of(&probes[0].measured, &probes[0].brokers, options.retention, &disks);
-    if run.compression != Codec::None && run.payload_file.is_none() && run.compressible.is_none() {
-        space.leave_open("generated values do not compress as yours do; name a sample with --payload-file, or use --compressible");
-    }
+    options.disk_bytes.into_iter().for_each(|bytes| space.plan_disks(bytes));
+    unlike_compression(run, &traffic, &probes[0].measured)
+        .into_iter()
+        .for_each(|reason| space.leave_open(reason));
     let answer = Answer { probes: &probes, sustained, failed, limit, stopped, space };
     report::print(&answer.text())?;
     let verdict = answer.judgement(&search).print()?;

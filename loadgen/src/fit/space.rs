@@ -11,7 +11,9 @@ use crate::gate::Verdict;
 use crate::measured::Measured;
 use crate::units::decimal_size;
 
-/// The defaults of `segment.bytes` and `segment.ms`, for a user who may not read them.
+/// The batch that ends a transaction in one partition.
+const MARKER_BYTES: f64 = 78.0;
+/// The defaults of `segment.bytes` and `segment.ms`.
 const SEGMENT_BYTES: f64 = (1 << 30) as f64;
 const SEGMENT_MS: f64 = 604_800_000.0;
 
@@ -19,7 +21,7 @@ const SEGMENT_MS: f64 = 604_800_000.0;
 #[derive(Debug, Serialize)]
 pub struct Space {
     replication_factor: usize,
-    /// The size of a record in its batch, as the producers have compressed it.
+    /// The size of a record in its batch, as the producers have compressed it, and its share of the transaction markers.
     record: f64,
     retained: f64,
     /// Retention deletes whole segments, so each replica keeps up to one more.
@@ -30,6 +32,7 @@ pub struct Space {
     least_room: Option<(i32, f64)>,
     /// The same if disks of equal size on one host are one disk.
     least_shared_room: Option<(i32, f64)>,
+    planned_disk: Option<f64>,
     /// The `retention.ms` that the figures assume, and the cluster's default if that differs.
     retention_ms: u64,
     default_retention_ms: Option<i64>,
@@ -40,7 +43,9 @@ pub struct Space {
 impl Space {
     pub fn of(measured: &Measured, loads: &[BrokerLoad], retention: Duration, disks: &[Disks]) -> Self {
         let target = &measured.target;
-        let record = measured.batching().map_or(0.0, |it| it.bytes_per_batch / it.records_per_batch);
+        let markers = measured.stats.transaction_markers as f64 / measured.stats.acked_records.max(1) as f64;
+        let record = measured.batching().map_or(0.0, |it| it.bytes_per_batch / it.records_per_batch)
+            + markers * MARKER_BYTES;
         let rate = record * measured.offered_records_per_second.unwrap_or(0.0);
         let (replicas, partitions) = (target.replication_factor.max(1), target.partitions.max(1));
         let number = |key| target.setting(key)?.parse().ok().filter(|value: &f64| *value >= 0.0);
@@ -69,6 +74,7 @@ impl Space {
             per_broker: (retained + slack) * fullest_share(partitions, replicas, disks.len(), loads),
             least_room,
             least_shared_room,
+            planned_disk: None,
             retention_ms: retention.as_millis() as u64,
             default_retention_ms: target
                 .setting("retention.ms")
@@ -76,6 +82,11 @@ impl Space {
                 .filter(|ms| *ms != retention.as_millis() as i64),
             obstacle: obstacle(measured, all / partitions as f64, number("retention.bytes")),
         }
+    }
+
+    /// Holds the space against an empty disk of this size on each broker, instead of the measured ones.
+    pub fn plan_disks(&mut self, bytes: u64) {
+        self.planned_disk = Some(bytes as f64);
     }
 
     pub fn leave_open(&mut self, reason: &str) {
@@ -87,6 +98,16 @@ impl Space {
             return obstacle.clone();
         }
         let needed = decimal_size(self.per_broker);
+        if let Some(disk) = self.planned_disk {
+            let text = format!(
+                "a broker needs {needed}, which is {:.0} % of --disk-bytes",
+                self.per_broker / disk * 100.0
+            );
+            return (
+                (self.per_broker <= disk * USABLE_SHARE).into(),
+                format!("{text}, and {:.0} % is allowed", USABLE_SHARE * 100.0),
+            );
+        }
         let Some((broker, room)) = self.least_room else {
             return (
                 Verdict::Undecided,
@@ -132,6 +153,10 @@ fn obstacle(
     partition_bytes: f64,
     retention_bytes: Option<f64>,
 ) -> Option<(Verdict, String)> {
+    if measured.target.settings.is_none() {
+        let why = "the topics' settings decide the disk space, and could not be read; allow DescribeConfigs on the prefix thalweg-loadgen-";
+        return Some((Verdict::Undecided, why.into()));
+    }
     if measured.target.setting("cleanup.policy").is_some_and(|policy| policy.contains("compact")) {
         let why = "a compacted topic keeps the last record of each key, so the number of keys decides its size, and not the rate";
         return Some((Verdict::Undecided, why.into()));
@@ -150,6 +175,10 @@ fn obstacle(
     })
 }
 
+fn hours(ms: u64) -> String {
+    format!("{} h", (ms as f64 / 3600.0).round() / 1e3)
+}
+
 impl fmt::Display for Space {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some((Verdict::Undecided, _)) = self.obstacle {
@@ -159,9 +188,11 @@ impl fmt::Display for Space {
             [self.retained, self.slack, self.per_broker, self.per_broker / USABLE_SHARE].map(decimal_size);
         write!(
             f,
-            "Disk space: {retained} at {:.0} bytes a record and replication factor {}, and up to {slack} in segments that have not expired \
+            "Disk space for {}: {retained} at {:.0} bytes a record and replication factor {}, and up to {slack} in segments that have not expired \
              as a whole. The fullest broker gets {each}, which takes a disk of {disk}.",
-            self.record, self.replication_factor
+            hours(self.retention_ms),
+            self.record,
+            self.replication_factor
         )?;
         self.default_retention_ms.map_or(Ok(()), |default| {
             write!(
@@ -181,10 +212,11 @@ mod tests {
     use crate::driver::DriverChoice;
     use crate::measured::Target;
 
-    /// Of 500 KB/s for 100 s, in four partitions with three replicas.
-    fn space(settings: &[(&str, &str)], disks: [Disks; 3]) -> Space {
-        let settings = [("segment.bytes", "1000000")].iter().chain(settings);
-        let settings = Some(settings.map(|(key, value)| (key.to_string(), value.to_string())).collect());
+    /// 500 KB/s, to four partitions with three replicas.
+    fn measured(settings: Option<&[(&str, &str)]>) -> Measured {
+        let owned = |(key, value): &(&str, &str)| (key.to_string(), value.to_string());
+        let settings =
+            settings.map(|named| [("segment.bytes", "1000000")].iter().chain(named).map(owned).collect());
         let target = Target {
             partitions: 4,
             replication_factor: 3,
@@ -194,10 +226,14 @@ mod tests {
         };
         let mut measured = Measured::new(target.into(), DriverChoice::Auto.resolve(), SystemTime::now());
         let stats = &mut measured.stats;
-        (stats.acked_bytes, stats.window_acked_records) = (5000, 10);
+        (stats.acked_bytes, stats.window_acked_records, stats.acked_records) = (5000, 10, 10);
         (stats.window_acked_batches, stats.window_acked_requests) = (2, 2);
         measured.offered_records_per_second = Some(1000.0);
-        Space::of(&measured, &[], Duration::from_secs(100), &disks)
+        measured
+    }
+
+    fn space(settings: &[(&str, &str)], disks: [Disks; 3]) -> Space {
+        Space::of(&measured(Some(settings)), &[], Duration::from_secs(100), &disks)
     }
 
     /// Three brokers in a network, each with `count` disks of 100 MB.
@@ -228,6 +264,16 @@ mod tests {
     }
 
     #[test]
+    fn a_planned_disk_replaces_the_measured_ones() {
+        let verdicts = [68_000_000, 67_000_000].map(|bytes| {
+            let mut space = space(&[], disks(10, 0, 1, true));
+            space.plan_disks(bytes);
+            space.check().0
+        });
+        assert_eq!(verdicts, [Verdict::Pass, Verdict::Fail]);
+    }
+
+    #[test]
     fn the_topics_own_settings_count() {
         let with = |settings: &[_]| space(settings, disks(10, 75, 1, true));
         for (setting, verdict) in [
@@ -245,6 +291,14 @@ mod tests {
         assert_eq!(["30000", "100000", "-1"].map(is_named), [true, false, true]);
         let tiered = |ms| with(&[("remote.storage.enable", "true"), ("local.retention.ms", ms)]).retained;
         assert_eq!([tiered("10000"), tiered("-2")], [15e6, 150e6]);
+    }
+
+    #[test]
+    fn transaction_markers_take_space_and_unreadable_settings_decide_nothing() {
+        let of = |measured| Space::of(measured, &[], Duration::from_secs(100), &disks(10, 100, 1, true));
+        let (mut transacted, unread) = (measured(Some(&[])), measured(None));
+        transacted.stats.transaction_markers = 5;
+        assert_eq!((of(&transacted).record, of(&unread).check().0), (539.0, Verdict::Undecided));
     }
 
     #[test]

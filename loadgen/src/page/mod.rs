@@ -43,6 +43,10 @@ pub struct ReportOptions {
 }
 
 pub fn report(options: &ReportOptions) -> Result<bool, RunError> {
+    let extension = options.out.as_ref().and_then(|path| Some(path.extension()?.to_str()?.to_lowercase()));
+    if matches!(extension.as_deref(), Some("xlsx" | "xls" | "ods")) {
+        return Err(RunError::Options("--out: for a spreadsheet, name a file that ends in .csv".into()));
+    }
     let mut points = stored::load_all(&options.runs).map_err(RunError::Options)?;
     label_sweeps(&mut points);
     let page = Page::of(&options.title, &points).map_err(RunError::Options)?;

@@ -114,6 +114,8 @@ fn a_producer_is_idempotent_when_javas_is() {
         assert_eq!(read(text, ""), Ok((false, Acks::All)), "{text}");
     }
     assert!(read("acks=1\nenable.idempotence=true", "").unwrap_err().contains("need --acks all"));
+    assert!(read("transactional.id=pay", "").unwrap_err().contains("add --transaction"));
+    assert_eq!(read("transactional.id=pay", "--transaction 10"), Ok((true, Acks::All)));
     assert!(read("batch.size=16k", "").unwrap_err().contains("batch.size must be a whole number"));
 }
 
@@ -122,10 +124,7 @@ fn fit_does_not_pass_a_rate_that_the_consumers_cannot_process() {
     let (fake, dir) = (broker(storing(2)), tempfile::tempdir().unwrap());
     let file = dir.path().join("fit.json");
     let fit = |more: &str| {
-        let line = format!(
-            "fit --bootstrap-server {} --partitions 2 --retention 1h --record-size 100 {more}",
-            fake.address
-        );
+        let line = format!("fit --bootstrap-server {} --partitions 2 --retention 1h {more}", fake.address);
         Program::new(env!("CARGO_BIN_EXE_thalweg-loadgen"))
             .args(line.split(' '))
             .arg("--json")
@@ -136,15 +135,22 @@ fn fit_does_not_pass_a_rate_that_the_consumers_cannot_process() {
     let refused = fit("--rate 1/s --topic orders");
     assert!(String::from_utf8_lossy(&refused.stderr).contains("does not take --topic"), "{refused:?}");
 
-    let generated = fit("--rate 400/s --compression lz4 --warmup 0s --duration 300ms --max-bytes 50KB");
+    let generated =
+        fit("--rate 400/s --record-size 100 --compression lz4 --warmup 0s --duration 300ms --max-bytes 50KB");
     assert!(
         String::from_utf8_lossy(&generated.stdout).contains("undecided: generated values"),
         "{generated:?}"
     );
 
+    let sample = dir.path().join("one.json");
+    std::fs::write(&sample, "{}").unwrap();
+    let brief = "--rate 400/s --compression lz4 --linger 100ms --warmup 0s --duration 300ms --max-bytes 10KB";
+    let repeated = fit(&format!("{brief} --payload-file {}", sample.display()));
+    assert!(String::from_utf8_lossy(&repeated.stdout).contains("use a larger sample"), "{repeated:?}");
+
     // The budget ends the search early.
     let done = fit(
-        "--rate 400/s --consumers 1 --processing-time 10ms --warmup 500ms --duration 1s --drain 1s --max-bytes 200KB",
+        "--rate 400/s --record-size 100 --consumers 1 --processing-time 10ms --warmup 500ms --duration 1s --drain 1s --max-bytes 200KB",
     );
     let answer = serde_json::from_slice::<Value>(&std::fs::read(&file).unwrap()).unwrap()["fit"].take();
     assert!(answer["headroom"].as_f64().unwrap() <= 0.3 && answer["stopped"].is_string(), "{answer:#}");
@@ -153,4 +159,13 @@ fn fit_does_not_pass_a_rate_that_the_consumers_cannot_process() {
     let report =
         Program::new(env!("CARGO_BIN_EXE_thalweg-loadgen")).arg("report").arg(&file).output().unwrap();
     assert!(String::from_utf8_lossy(&report.stdout).contains("Headroom:"), "{report:?}");
+    let sheet = dir.path().join("fit.xlsx");
+    let refused = Program::new(env!("CARGO_BIN_EXE_thalweg-loadgen"))
+        .arg("report")
+        .arg(&file)
+        .arg("--out")
+        .arg(&sheet)
+        .output()
+        .unwrap();
+    assert!(refused.status.code() == Some(2) && !sheet.exists(), "{refused:?}");
 }
