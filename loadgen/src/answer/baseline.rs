@@ -79,6 +79,9 @@ impl Baseline {
             false if gain.margin().is_infinite() => {
                 keep(format!("one repeat cannot show that {lines} is better. Use --repeats 3 or more"))
             }
+            false if gain.log < 0.0 => {
+                keep(format!("{lines} measured worse than they did, though within the noise"))
+            }
             false => keep(format!(
                 "{lines} gained nothing over them beyond the noise of ±{}",
                 words::rise(gain.margin())
