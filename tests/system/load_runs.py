@@ -243,11 +243,13 @@ def an_expired_session_is_renewed_without_a_search_for_leaders(work: Path, _serv
         "sasl.enabled.mechanisms": "PLAIN", "sasl.mechanism.inter.broker.protocol": "PLAIN",
         "listener.name.plaintext.plain.sasl.jaas.config": f'{login} user_a="b";'})
     client = work / "expiring.properties"
-    client.write_text(f'security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config={login} username="a" password="b";')
+    client.write_text("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n"
+                      f'sasl.jaas.config={login} username="a" password="b";')
+    load = ("--create-topics", "--command-config", client, "--idempotent", "--verify", "--rate", "200/s", "--warmup", "0s",
+            "--duration", "3s")
     try:
         secured.start()
-        result = measure(secured.bootstrap, work / "load.log", work / "expiring.json", "--create-topics", "--command-config", client,
-                         "--idempotent", "--verify", "--rate", "200/s", "--warmup", "0s", "--duration", "3s", timeout_s=180)["result"]
+        result = measure(secured.bootstrap, work / "load.log", work / "expiring.json", *load, timeout_s=180)["result"]
     finally:
         secured.discard()
     causes = {cause for pause in result["pauses"]["list"] for cause in pause["causes"]}
