@@ -96,9 +96,11 @@ fn a_follower_reports_fetched_bytes_but_no_isr_metrics() {
         broker.pause(2).await;
         let scraped = broker.scrape().await;
         assert_eq!(
-            scraped.all(["replicationbytesin_total", "thalweg_received_bytes_total", "bytesin_total"]),
-            [broker.log().size_bytes(), broker.log().size_bytes(), 0]
+            scraped.all(["replicationbytesin_total", "bytesin_total"]),
+            [broker.log().size_bytes(), 0]
         );
+        let received = format!("thalweg_received_bytes_total {}", broker.log().size_bytes());
+        assert!(scraped.0.lines().any(|line| line == received), "{}", scraped.0);
         assert_eq!(
             scraped.all(["partitioncount", "leadercount", r#"logendoffset{topic="orders",partition="0"}"#]),
             [1, 0, 3]
