@@ -89,6 +89,27 @@ fn follower_fetches_count_as_replication_and_waiting_for_them_is_not_a_failure()
 }
 
 #[test]
+fn the_records_that_a_follower_fetches_count_as_received_bytes() {
+    run(async |broker| {
+        let received = async || -> u64 {
+            let scraped = broker.scrape().await.0;
+            scraped
+                .lines()
+                .find_map(|line| line.strip_prefix("thalweg_received_bytes_total "))
+                .unwrap()
+                .parse()
+                .unwrap()
+        };
+        broker.assign(follower(5)).await;
+        let before = received().await;
+        broker.leader.log(0).epochs = vec![1; 3];
+        broker.pause(2).await;
+        assert!(broker.log().size_bytes() > 0);
+        assert_eq!(received().await - before, broker.log().size_bytes());
+    });
+}
+
+#[test]
 fn a_follower_reports_fetched_bytes_but_no_isr_metrics() {
     run(async |broker| {
         broker.leader.log(0).epochs = vec![1; 3];
@@ -99,8 +120,6 @@ fn a_follower_reports_fetched_bytes_but_no_isr_metrics() {
             scraped.all(["replicationbytesin_total", "bytesin_total"]),
             [broker.log().size_bytes(), 0]
         );
-        let received = format!("thalweg_received_bytes_total {}", broker.log().size_bytes());
-        assert!(scraped.0.lines().any(|line| line == received), "{}", scraped.0);
         assert_eq!(
             scraped.all(["partitioncount", "leadercount", r#"logendoffset{topic="orders",partition="0"}"#]),
             [1, 0, 3]
