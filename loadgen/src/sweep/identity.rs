@@ -50,15 +50,16 @@ pub fn identity(sweep: &Definition<'_>, server_version: &str) -> Result<Value, S
     }))
 }
 
-/// Says in the user's terms that these keys of the identity, or parts of the plan, have changed.
-pub fn describe_changes(keys: &[&str]) -> String {
+/// Says in the user's terms that these keys of the identity, or parts of the plan, have changed. Of the points, these `parameters` have.
+pub fn describe_changes(keys: &[&str], parameters: &[String]) -> String {
     if keys.contains(&METHOD_KEY) || keys.contains(&"format") {
         return "another version of the load generator measured it, in another way".into();
     }
     let option = |key: &str| format!("--{}", key.trim_end_matches("_us").replace('_', "-"));
     let name = |key: &&str| match (*key, key.strip_suffix("_content")) {
         ("host", _) => "the host".into(),
-        ("points", _) => "the parameters or their values".into(),
+        ("points", _) if parameters.is_empty() => "the combinations of the parameters".into(),
+        ("points", _) => format!("the values of {}", parameters.join(" and ")),
         ("client_files", _) => "the content of producer-config or consumer-config".into(),
         ("server_build", _) => "the build of --server-bin".into(),
         (_, Some(file)) => format!("the content of {}", option(file)),
@@ -106,8 +107,11 @@ mod tests {
     #[test]
     fn changes_are_named_after_options() {
         assert_eq!(
-            describe_changes(&["p99_max_us", "points", "server_config_content", "server_set"]),
-            "changed: --p99-max, the parameters or their values, the content of --server-config, --server-set"
+            describe_changes(
+                &["p99_max_us", "points", "server_config_content", "server_set"],
+                &["shards".into()]
+            ),
+            "changed: --p99-max, the values of shards, the content of --server-config, --server-set"
         );
     }
 

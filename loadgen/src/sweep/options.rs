@@ -23,7 +23,7 @@ pub struct SweepOptions {
     /// Discard the sweep's existing results in --out; other files there are kept
     #[arg(long)]
     pub fresh: bool,
-    /// Print the points and the estimated time, and exit
+    /// Print the points and the estimated time to measure all of them, and exit
     #[arg(long)]
     pub plan_only: bool,
 

@@ -60,7 +60,8 @@ impl Store {
         store.is_resumed = names.is_empty();
         if store.has_figures() {
             if !store.is_resumed {
-                return Err(store.refusal(&identity::describe_changes(&names)));
+                let parameters = changed_parameters(&planned(&there).unwrap_or_default(), points);
+                return Err(store.refusal(&identity::describe_changes(&names, &parameters)));
             }
             store.cluster = serde_json::from_value(there[CLUSTER].clone()).ok();
         }
@@ -314,6 +315,14 @@ fn differing<'v>(there: &'v Value, wanted: &'v Value) -> Vec<&'v str> {
     names
 }
 
+/// The parameters of which an `old` point has a value, or none, that no `new` point has.
+fn changed_parameters(old: &[Point], new: &[Point]) -> Vec<String> {
+    let names = BTreeSet::from_iter(old.iter().chain(new).flat_map(|point| point.settings.keys()));
+    let is_kept =
+        |name: &String, old: &Point| new.iter().any(|new| new.settings.get(name) == old.settings.get(name));
+    names.into_iter().filter(|name| !old.iter().all(|old| is_kept(name, old))).cloned().collect()
+}
+
 fn read(path: &Path) -> Option<Value> {
     serde_json::from_slice(&fs::read(path).ok()?).ok()
 }
@@ -380,6 +389,17 @@ mod tests {
         open(json!({ "host": "a", "server_build": "1" })).unwrap();
         let refused = open(json!({ "host": "b", "server_build": "2" })).unwrap_err();
         assert!(refused.contains("(changed: the host, the build of --server-bin)"), "{refused}");
+    }
+
+    #[test]
+    fn a_refused_resume_names_the_parameter_that_has_changed() {
+        let (directory, mut points) = (tempfile::tempdir().unwrap(), points());
+        let store = begun(directory.path(), &points, &json!({}), false).unwrap();
+        store.put(&points[0], 1, &result(&points[0])).unwrap();
+        drop(store);
+        points.iter_mut().for_each(|point| drop(point.settings.insert("linger".into(), "7ms".into())));
+        let refused = begun(directory.path(), &points, &json!({}), false).unwrap_err();
+        assert!(refused.contains("(changed: the values of linger)"), "{refused}");
     }
 
     #[test]
