@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::measured::{Code, Measured};
+use crate::measured::{Code, Measured, SATURATED};
 use crate::screen::time;
 use crate::stats::Latency;
 use crate::units::{self, Rate, figure};
@@ -142,8 +142,11 @@ fn decide(check: &Check<'_>, pooled: &Measured, repeats: &[Measured]) -> (Verdic
     let is_own_limit =
         |one: &Measured| one.doubts().iter().any(|doubt| doubt.code == Some(Code::LoadGeneratorLimit));
     let slip = pooled.stats.slip.histogram();
-    let has_time_left =
-        pooled.worker_busy.iter().zip(&pooled.worker_starved).all(|(busy, starved)| busy + starved < 0.8);
+    let has_time_left = pooled
+        .worker_busy
+        .iter()
+        .zip(&pooled.worker_starved)
+        .all(|(busy, starved)| busy + starved < SATURATED);
     let is_beyond_own_delays = has_time_left
         && !slip.is_empty()
         && excess_us.is_some_and(|us| us > slip.max() as f64 * OWN_DELAYS_MAX);

@@ -223,6 +223,18 @@ def fit_reads_the_brokers_usage_and_names_slow_consumers(work: Path, server: Ser
     expect("-fit-" not in tool(server, "topics", "--list"), "a topic was left behind")
 
 
+def fit_names_transactions_that_fill_slowly_beside_busy_consumers(work: Path, server: Server) -> None:
+    """A transaction takes 2 s to fill, and its consumer is processing for half of the time. The budget ends the search."""
+    command = [program("thalweg-loadgen"), "fit", "--bootstrap-server", server.bootstrap, "--json", str(work / "filling.json"),
+               "--rate=500/s", "--retention=1h", "--partitions=1", "--consumers=1", "--processing-time=1ms", "--transaction=1000",
+               "--end-to-end-p99-max=300ms", "--warmup=500ms", "--duration=4s", "--max-bytes=5MB"]
+    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=300, check=False)
+    expect(done.returncode == 1, done.stdout + done.stderr)
+    limit = json.loads((work / "filling.json").read_text())["fit"]["limit"]
+    # A stall of this machine may cost a probe its rate.
+    expect(limit["kind"] == "transactions" or "the rate was not held" in done.stdout, done.stdout)
+
+
 def a_sweeps_own_brokers_take_tls_and_a_login(work: Path, _server: Server) -> None:
     out = work / "secured"
     command = [program("thalweg-loadgen"), "sweep", "--server-bin", program("thalweg-server"), "--out", str(out), *BRIEF[:4],

@@ -7,16 +7,13 @@ use std::fmt;
 use serde::Serialize;
 
 use super::load::{BrokerLoad, DiskLoad, ShardLoad, percent};
-use crate::measured::Measured;
+use crate::measured::{Measured, SATURATED};
 use crate::screen::time;
+use crate::sweep::search::Limits;
 use crate::units::figure;
 
-/// Queues grow quickly beyond this share of the time.
-const SATURATED: f64 = 0.8;
 /// A shard that has to finish its work between two commits limits the rate from this share on.
 const SHARD_LIMITING: f64 = 0.6;
-/// A consumer that is less busy has hardly a queue, even in a burst.
-const CONSUMER_QUEUEING: f64 = 0.2;
 /// A thread that waits for a core for less than this share has one to itself.
 const STARVED_MIN: f64 = 0.1;
 /// Commits also wait for the journal's space, which does not count as the time of a write.
@@ -32,32 +29,45 @@ const LARGE_WRITE_GAIN: f64 = 1.3;
 pub struct Symptoms<'a> {
     is_rate_held: bool,
     is_throttled: bool,
+    /// A wait of the producers' own that is most of the latency which has missed its limit.
+    own_wait: Option<Limit>,
+    are_acknowledgements_late: bool,
     are_consumers_behind: bool,
-    has_transactions: bool,
     consumer_busy: Option<f64>,
     /// Of the load generator's thread that wanted a core for longest: the shares in which it had one, and waited for one.
     generator: (f64, f64),
-    /// The p99 from the actual send, because the wait for a slot in flight only multiplies it. It is infinite if lingering explains the latency.
+    /// The p99 from the actual send, because the wait for a slot in flight only multiplies it.
     p99_us: f64,
     brokers: &'a [BrokerLoad],
 }
 
 impl<'a> Symptoms<'a> {
-    pub fn of(measured: &Measured, brokers: &'a [BrokerLoad]) -> Self {
+    /// `sustained` is the highest rate that has met the `limits`, or 0.
+    pub fn of(measured: &Measured, brokers: &'a [BrokerLoad], limits: Limits, sustained: f64) -> Self {
         let workers = measured.worker_busy.iter().copied().zip(measured.worker_starved.iter().copied());
-        let [p99_us, end_to_end_us] = [&measured.stats.latency, &measured.stats.end_to_end]
-            .map(|latency| latency.percentile(99.0) as f64);
+        let stats = &measured.stats;
+        let [service_us, latency_us, end_to_end_us, fill_us] =
+            [&stats.service, &stats.latency, &stats.end_to_end, &stats.transaction_fill]
+                .map(|latency| latency.percentile(99.0) as f64);
+        let linger_us = (latency_us - service_us).min(measured.linger.as_micros() as f64);
+        let are_acknowledgements_late = limits.p99_us.is_some_and(|max| latency_us > max);
+        let is_delivery_late = limits.end_to_end_p99_us.is_some_and(|max| end_to_end_us > max);
+        let own_wait = if are_acknowledgements_late {
+            (2.0 * linger_us >= latency_us).then_some(Limit::Linger)
+        } else {
+            let longer = if fill_us > linger_us { Limit::Transactions } else { Limit::Linger };
+            (is_delivery_late && 2.0 * (fill_us + linger_us) >= end_to_end_us).then_some(longer)
+        };
         Self {
             is_rate_held: measured.is_rate_held() == Some(true),
             is_throttled: measured.throttle.responses > 0,
-            are_consumers_behind: measured.stats.unread_consumers > 0 || end_to_end_us > 2.0 * p99_us,
-            has_transactions: measured.stats.transaction_markers > 0,
+            // These waits grow as the rate falls, so they are not the limit if a lower rate has passed.
+            own_wait: own_wait.filter(|_| sustained == 0.0),
+            are_acknowledgements_late,
+            are_consumers_behind: stats.unread_consumers > 0 || end_to_end_us - fill_us > 2.0 * latency_us,
             consumer_busy: measured.consumer_busy,
             generator: workers.max_by(|a, b| (a.0 + a.1).total_cmp(&(b.0 + b.1))).unwrap_or_default(),
-            p99_us: match p99_us > 2.0 * measured.linger.as_micros() as f64 {
-                true => measured.stats.service.percentile(99.0) as f64,
-                false => f64::INFINITY,
-            },
+            p99_us: service_us,
             brokers,
         }
     }
@@ -67,7 +77,9 @@ impl<'a> Symptoms<'a> {
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum Limit {
     Quota,
-    /// Records wait for the end of theirs.
+    /// Records wait for their batch to fill.
+    Linger,
+    /// Records wait for their transaction to fill.
     Transactions,
     Consumers {
         busy: Option<f64>,
@@ -149,9 +161,12 @@ impl Limit {
         let busier_than_devices = shards()
             .filter(|it| it.2.working + it.2.starved > of_devices)
             .max_by(|a, b| a.2.working.total_cmp(&b.2.working));
+        let is_past_producers = is_rate_held && !seen.are_acknowledgements_late;
         if seen.is_throttled {
             Self::Quota
-        } else if is_rate_held && seen.consumer_busy.is_some_and(|busy| busy >= SATURATED) {
+        } else if let Some(wait) = seen.own_wait.clone().filter(|_| is_rate_held) {
+            wait
+        } else if is_past_producers && seen.consumer_busy.is_some_and(|busy| busy >= SATURATED) {
             Self::Consumers { busy: seen.consumer_busy }
         } else if let Some(busiest) = highest(shards(), |it| it.2.working).filter(|it| it.2.working > busy) {
             of_shard(busiest)
@@ -159,11 +174,8 @@ impl Limit {
             Self::LoadGenerator { busy, starved }
         } else if let Some((broker, _, load)) = starving {
             Self::BrokerCores { broker, starved: load.starved }
-        } else if is_rate_held && seen.are_consumers_behind {
-            match seen.consumer_busy.filter(|busy| *busy >= CONSUMER_QUEUEING) {
-                None if seen.has_transactions => Self::Transactions,
-                busy => Self::Consumers { busy },
-            }
+        } else if is_past_producers && seen.are_consumers_behind {
+            Self::Consumers { busy: seen.consumer_busy }
         } else if let Some(busiest) = busier_than_devices {
             of_shard(busiest)
         } else if let Some((broker, index, load)) = disks
@@ -201,6 +213,7 @@ impl fmt::Display for Limit {
         let megabytes = |bytes: f64| format!("{} MB/s", figure(bytes / 1e6));
         f.write_str(&match self {
             Self::Quota => "a client quota. Raise that of the load generator's user".into(),
+            Self::Linger => "the wait for a batch to fill. Lower --linger, and the producers' linger.ms".into(),
             Self::Transactions => {
                 "the transactions, because consumers get a record only after its commit. Commit after fewer records; a lower rate only takes longer to fill one".into()
             }
@@ -242,7 +255,7 @@ impl fmt::Display for Limit {
             ),
             Self::Unknown { has_usage: false, .. } => "the brokers or the network. It is neither the load generator nor the consumers".into(),
             Self::Unknown { is_rate_held: true, .. } => {
-                "the latency limit. No CPU or disk was saturated, so look at --linger, at the network and at pauses of the disks".into()
+                "the latency limit. No CPU or disk was saturated, so look at the network, and at pauses of the disks".into()
             }
             Self::Unknown { .. } => "no CPU and no disk. Look at the network, or raise --producers or --batch-bytes".into(),
         })
@@ -251,7 +264,10 @@ impl fmt::Display for Limit {
 
 #[cfg(test)]
 mod tests {
+    use std::time::{Duration, SystemTime};
+
     use super::*;
+    use crate::driver::DriverChoice;
 
     /// Its disk always has a commit of 1 ms in flight.
     fn broker(working: f64, starved: f64, megabytes: f64) -> [BrokerLoad; 1] {
@@ -284,16 +300,6 @@ mod tests {
             (Symptoms { generator: (0.95, 0.0), ..on(&busy) }, 0.0, "load_generator"),
             (Symptoms { consumer_busy: Some(1.0), ..held(&idle) }, 0.0, "consumers"),
             (Symptoms { are_consumers_behind: true, ..held(&idle) }, 0.0, "consumers"),
-            (
-                Symptoms {
-                    are_consumers_behind: true,
-                    has_transactions: true,
-                    consumer_busy: Some(0.0),
-                    ..held(&idle)
-                },
-                0.0,
-                "transactions",
-            ),
             (Symptoms { is_throttled: true, ..on(&idle) }, 0.0, "quota"),
             (Symptoms { p99_us: 5e3, ..held(&idle) }, 200.0, "disk_writes"),
             (Symptoms { p99_us: 50e3, ..held(&idle) }, 200.0, "unknown"),
@@ -310,5 +316,56 @@ mod tests {
         let mut behind_a_slow_network = broker(0.0, 0.0, 100.0);
         behind_a_slow_network[0].disks[0].commits = 100.0;
         assert!(matches!(Limit::of(&on(&idle)).beside(&behind_a_slow_network), Limit::Unknown { .. }));
+    }
+
+    /// A probe that has held its rate. Its p99 are in ms: from the actual send, from the intended one, and to a consumer.
+    fn probe(
+        [service, latency, end_to_end]: [u64; 3],
+        linger: u64,
+        fill: u64,
+        consumer_busy: f64,
+    ) -> Measured {
+        let mut measured = Measured::new(Default::default(), DriverChoice::Auto.resolve(), SystemTime::now());
+        let stats = &mut measured.stats;
+        for (histogram, ms) in [
+            (&mut stats.service, service),
+            (&mut stats.latency, latency),
+            (&mut stats.end_to_end, end_to_end),
+            (&mut stats.transaction_fill, fill),
+        ] {
+            histogram.record(ms * 1_000_000, 1);
+        }
+        (stats.window_acked_records, stats.late_acked_records) = (10_000, 5_000);
+        (measured.window_seconds, measured.offered_records_per_second) = (10.0, Some(1000.0));
+        (measured.linger, measured.consumer_busy) = (Duration::from_millis(linger), Some(consumer_busy));
+        measured
+    }
+
+    #[test]
+    fn the_limit_is_the_longest_wait_within_the_latency_that_was_missed() {
+        let mut slow = broker(0.02, 0.0, 1.0);
+        (slow[0].disks[0].commits, slow[0].disks[0].commit_us) = (50.0, 20e3);
+        let acknowledged = Limits { p99_us: Some(50e3), end_to_end_p99_us: None };
+        let consumed = Limits { p99_us: None, end_to_end_p99_us: Some(100e3) };
+        for (measured, limits, sustained, kind) in [
+            (probe([20, 25, 550], 5, 500, 0.0), consumed, 0.0, "transactions"),
+            (probe([20, 25, 550], 5, 500, 0.5), consumed, 0.0, "transactions"),
+            (probe([20, 25, 550], 5, 500, 0.9), consumed, 0.0, "transactions"),
+            (probe([20, 25, 3000], 5, 500, 1.0), consumed, 0.0, "consumers"),
+            (probe([20, 25, 550], 5, 10, 0.1), consumed, 0.0, "consumers"),
+            (probe([20, 225, 230], 200, 0, 0.0), acknowledged, 0.0, "linger"),
+            (probe([20, 225, 230], 200, 0, 0.0), consumed, 0.0, "linger"),
+            // The batches are full long before they have lingered.
+            (probe([80, 85, 90], 200, 0, 0.0), acknowledged, 0.0, "disk"),
+            // Neither a transaction nor a consumer delays an acknowledgement.
+            (probe([80, 85, 600], 5, 500, 0.0), acknowledged, 0.0, "disk"),
+            (probe([80, 85, 600], 5, 0, 0.9), acknowledged, 0.0, "disk"),
+            // A lower rate has passed, at which batches and transactions took even longer to fill.
+            (probe([40, 45, 110], 5, 60, 0.1), consumed, 900.0, "disk"),
+            (probe([20, 55, 60], 35, 0, 0.0), acknowledged, 900.0, "disk"),
+        ] {
+            let seen = Symptoms::of(&measured, &slow, limits, sustained);
+            assert_eq!(serde_json::json!(Limit::of(&seen))["kind"], kind, "{seen:?}");
+        }
     }
 }

@@ -212,8 +212,8 @@ pub fn fit(options: &FitOptions) -> Result<Verdict, RunError> {
     let disks = Vec::from_iter(brokers.iter().map(|(id, address)| Disks::of(&mut cluster, *id, *address)));
     let mut prober = Prober { options: run.clone(), access, interrupts: &interrupts, brokers };
 
-    let mut search =
-        Search::from_rate(rate, Limits::new(run.limits.p99_max, run.limits.end_to_end_p99_max), PRECISION);
+    let limits = Limits::new(run.limits.p99_max, run.limits.end_to_end_p99_max);
+    let mut search = Search::from_rate(rate, limits, PRECISION);
     let mut probes = vec![prober.probe(rate, &mut search)?];
     let mut stopped = None;
     // One pause of a disk must not decide the answer.
@@ -239,7 +239,8 @@ pub fn fit(options: &FitOptions) -> Result<Verdict, RunError> {
         .iter()
         .filter(|probe| probe.rate > sustained && (sustained > 0.0 || probe.rate >= probes[0].rate));
     let failed = failed.min_by(|a, b| a.rate.total_cmp(&b.rate).then(is_held(a).cmp(&is_held(b))));
-    let limit = failed.map(|failed| match Limit::of(&Symptoms::of(&failed.measured, &failed.brokers)) {
+    let symptoms = failed.map(|failed| Symptoms::of(&failed.measured, &failed.brokers, limits, sustained));
+    let limit = symptoms.map(|symptoms| match Limit::of(&symptoms) {
         disk @ Limit::Disk { .. } if stopped.is_none() => {
             disk.beside(&prober.write_large_batches().unwrap_or_default())
         }

@@ -50,12 +50,11 @@ pub fn report(options: &ReportOptions) -> Result<bool, RunError> {
     let mut points = stored::load_all(&options.runs).map_err(RunError::Options)?;
     label_sweeps(&mut points);
     let page = Page::of(&options.title, &points).map_err(RunError::Options)?;
-    let write = |path: &PathBuf| match path
-        .extension()
-        .is_some_and(|extension| extension.eq_ignore_ascii_case("csv"))
-    {
-        true => Output::new(Kind::Table, path, &[])?.write(&table::csv(&points).map_err(|e| e.to_string())?),
-        false => Output::new(Kind::Report, path, &[])?.write(html(&page)?.as_bytes()),
+    let write = |path: &PathBuf| match extension.as_deref() {
+        Some("csv") => {
+            Output::new(Kind::Table, path, &[])?.write(&table::csv(&points).map_err(|e| e.to_string())?)
+        }
+        _ => Output::new(Kind::Report, path, &[])?.write(html(&page)?.as_bytes()),
     };
     let written = options.out.as_ref().map(write).transpose();
     print(&if options.details { terminal::details(&page) } else { terminal::summary(&page) })?;

@@ -19,6 +19,9 @@ pub use rate::{ACKED_FRACTION_MIN, open_batches};
 pub use segments::Segments;
 pub use warning::{Code, Warning};
 
+/// Queues grow quickly if a thread or a device is busy for more than this share of the time.
+pub const SATURATED: f64 = 0.8;
+
 /// One measurement. Rates are per second; CPU figures cover the window.
 #[derive(Debug, Clone)]
 pub struct Measured {

@@ -96,6 +96,8 @@ pub struct Stats {
     pub slip: Latency,
     /// The latency of EndTxn requests, per transaction, in the window.
     pub commit: Latency,
+    /// From the first batch of a transaction to its last, per transaction that ends after the warm-up.
+    pub transaction_fill: Latency,
     /// The latency of OffsetCommit requests, over the whole run.
     pub offset_commit: Latency,
     pub sent_records: u64,
@@ -148,6 +150,7 @@ impl Stats {
         self.end_to_end.merge(&o.end_to_end);
         self.slip.merge(&o.slip);
         self.commit.merge(&o.commit);
+        self.transaction_fill.merge(&o.transaction_fill);
         self.sent_records += o.sent_records;
         self.acked_records += o.acked_records;
         self.acked_batches += o.acked_batches;

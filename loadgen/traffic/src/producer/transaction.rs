@@ -43,6 +43,8 @@ pub struct Transactions {
     /// Which of the producer's partitions are in the current transaction; none before it has begun.
     included: Vec<bool>,
     records: u64,
+    /// When the current transaction got its first batch, and its latest.
+    filled_ns: (u64, u64),
 }
 
 impl Transactions {
@@ -59,6 +61,7 @@ impl Transactions {
             number: 0,
             included: Vec::new(),
             records: 0,
+            filled_ns: (0, 0),
         })
     }
 
@@ -75,6 +78,8 @@ impl Transactions {
     }
 
     pub fn note(&mut self, records: u32) {
+        let now = self.assignment.plan.clock.now();
+        self.filled_ns = (if self.records == 0 { now } else { self.filled_ns.0 }, now);
         self.records += u64::from(records);
     }
 
@@ -133,10 +138,13 @@ impl Transactions {
         if let Some(ledger) = &self.assignment.plan.ledger {
             ledger.end_transaction(&transaction)?;
         }
-        if self.assignment.plan.window.get().is_some_and(|window| window.contains(asked)) {
+        if let Some(window) = self.assignment.plan.window.get().filter(|window| asked >= window.start_ns) {
             let mut stats = self.assignment.stats.borrow_mut();
-            stats.commit.record(took, 1);
-            stats.window_transactions += 1;
+            stats.transaction_fill.record(self.filled_ns.1 - self.filled_ns.0, 1);
+            if window.contains(asked) {
+                stats.commit.record(took, 1);
+                stats.window_transactions += 1;
+            }
         }
         self.assignment.transacted.borrow_mut().push(transaction);
         self.included.clear();
