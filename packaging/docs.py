@@ -12,8 +12,6 @@ import sys
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
-# For those who change Thalweg, not for those who use it.
-ABSENT = {"develop.md", "decisions.md", "protocol-notes.md"}
 NAME = r"(?:kafka|zookeeper)-[\w-]+\.sh|thalweg(?:-server|-loadgen)?"
 COMMAND = re.compile(rf"(?<![\w/])(?:scripts|target/release)/({NAME})(?![\w/])")
 LINK = re.compile(r"(?<!!)\[([^\]]*)\]\(([^)\s]+)\)")
@@ -36,7 +34,7 @@ def main() -> int:
         return 2
     folder = Path(sys.argv[1]) / "docs"
     folder.mkdir()
-    pages = [page for page in sorted((ROOT / "docs").glob("*.md")) if page.name not in ABSENT]
+    pages = sorted((ROOT / "docs").glob("*.md"))
     names = {page.name for page in pages}
     for page in pages:
         (folder / page.name).write_text(packaged(page.read_text(encoding="utf-8"), sys.argv[2], folder, names), encoding="utf-8")

@@ -1,4 +1,4 @@
-//! How nodes are stored as keys and values; see `docs/format.md`. Pure.
+//! How nodes are stored as keys and values; see `docs/internals/format.md`. Pure.
 //!
 //! A node's key has a second slash before its name: `/brokers/ids/1` is `PREFIX/brokers/ids//1`. So a node's children are one
 //! range, without their descendants. The client's own keys have no double slash.

@@ -78,7 +78,7 @@ impl SimulatedNodeStore for SimulatedZooKeeper {
     }
 }
 
-/// A node's key below the default `etcd.prefix`, according to `docs/format.md`.
+/// A node's key below the default `etcd.prefix`, according to `docs/internals/format.md`.
 fn key(path: &str) -> String {
     let (parent, name) = path.rsplit_once('/').expect("an absolute path");
     format!("/thalweg{parent}//{name}")

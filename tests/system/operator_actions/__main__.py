@@ -14,7 +14,8 @@ meet four requirements:
     4. No offset is given to two acknowledged records without a warning.
 
 Requirement 2 has one exemption: under KRaft, a log whose topic id was removed becomes a stray, as in Kafka, and a warning must
-say so. Records that only an overwritten journal file had are exempt from all four (docs/format.md, "Undetected changes").
+say so. Records that only an overwritten journal file had are exempt from all four
+(docs/internals/format.md, "Undetected changes").
 So are records that a killed Kafka had written beyond its recovery point, if an action has removed them.
 
 `thalweg verify` must find no damage in files that no action has touched. A seed repeats the choices, but not the timing.

@@ -77,7 +77,7 @@ class Trial:
     def forget_overwritten(self, actions: list[Action], journaled: set[Write]) -> None:
         """A journal file that an earlier copy has replaced leaves no evidence of the records that only it had.
 
-        docs/format.md states that in "Undetected changes". All requirements still apply to the other records.
+        docs/internals/format.md states that in "Undetected changes". All requirements still apply to the other records.
         """
         replaced = [pair for action in actions for pair in action.replaced]
         tokens = tokens_in(aside for path, aside in replaced if path.name.startswith("thalweg-journal") and path.exists())
@@ -85,7 +85,7 @@ class Trial:
         self.ledger.writes = [write for write in self.ledger.writes if write not in lost]
 
     def forget_removed_unsynced(self) -> None:
-        """No checkpoint knows of these records, so docs/format.md lists their removal in "Undetected changes"."""
+        """No checkpoint knows of these records, so docs/internals/format.md lists their removal in "Undetected changes"."""
         removed = self.unsynced - self.in_any_file()
         self.ledger.writes = [write for write in self.ledger.writes if write not in removed]
 

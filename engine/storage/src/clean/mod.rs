@@ -5,7 +5,7 @@
 //!   -> segment by segment: SegmentReader -> RecordFilter (filter) -> CleanedWriter -> log::replace_segments
 //! ```
 //!
-//! It follows Kafka's rules and file names; docs/decisions.md says why. A shard compacts one log at a time,
+//! It follows Kafka's rules and file names; docs/internals/decisions.md says why. A shard compacts one log at a time,
 //! yields to its other tasks between slices of work, and slows down while it receives appends.
 //!
 //! Invariants: the active segment, and data that no durable checkpoint covers, is never touched; offsets

@@ -1,4 +1,4 @@
-//! Where the search does not apply a requirement. `docs/format.md` states each case, in "Files that an operator
+//! Where the search does not apply a requirement. `docs/internals/format.md` states each case, in "Files that an operator
 //! has changed".
 
 use thalweg_engine_core::handover::Handover;
