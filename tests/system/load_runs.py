@@ -283,7 +283,8 @@ def main() -> None:
                       an_applications_share_group_keeps_its_records, changes_that_others_make_during_a_run_are_reported,
                       an_application_that_joins_the_group_gets_its_records, a_sample_whose_values_repeat_in_a_batch_is_named,
                       a_sweep_stops_before_a_running_brokers_disk_is_full,
-                      fit_reads_the_brokers_usage_and_names_slow_consumers, a_sweeps_own_brokers_take_tls_and_a_login,
+                      fit_reads_the_brokers_usage_and_names_slow_consumers,
+                      fit_names_transactions_that_fill_slowly_beside_busy_consumers, a_sweeps_own_brokers_take_tls_and_a_login,
                       an_expired_session_is_renewed_without_a_search_for_leaders,
                       a_topic_stays_if_anyone_else_wrote_to_it_at_any_time, a_broker_that_advertises_another_cluster_is_refused):
             check(work, server)
