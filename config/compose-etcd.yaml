@@ -19,7 +19,7 @@ x-etcd: &etcd
     - --auto-compaction-retention=1h
 
 x-broker: &broker
-  image: thalweg:0.5.0-dev
+  image: thalweg:0.5.0
   depends_on: [etcd-1, etcd-2, etcd-3]
   restart: unless-stopped
   # Time for the controlled shutdown, which moves leadership to the other brokers.

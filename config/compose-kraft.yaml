@@ -7,7 +7,7 @@
 name: thalweg-kraft
 
 x-broker: &broker
-  image: thalweg:0.5.0-dev
+  image: thalweg:0.5.0
   depends_on: [controller]
   restart: unless-stopped
   # Time for the controlled shutdown, which moves leadership to the other brokers.

@@ -9,7 +9,7 @@
 name: thalweg
 
 x-broker: &broker
-  image: thalweg:0.5.0-dev
+  image: thalweg:0.5.0
   depends_on: [zookeeper]
   restart: unless-stopped
   # Time for the controlled shutdown, which moves leadership to the other brokers.

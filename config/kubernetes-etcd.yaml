@@ -99,7 +99,7 @@ spec:
       initContainers:
         # The images of etcd and kubectl have no shell.
         - name: tools
-          image: thalweg:0.5.0-dev
+          image: thalweg:0.5.0
           imagePullPolicy: IfNotPresent
           command: [cp, /usr/bin/busybox, /tools/]
           resources:
@@ -325,7 +325,7 @@ spec:
       terminationGracePeriodSeconds: 1800
       containers:
         - name: broker
-          image: thalweg:0.5.0-dev
+          image: thalweg:0.5.0
           imagePullPolicy: IfNotPresent
           ports:
             - {name: kafka, containerPort: 9092}

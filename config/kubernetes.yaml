@@ -101,7 +101,7 @@ spec:
                     app.kubernetes.io/name: thalweg
       containers:
         - name: broker
-          image: thalweg:0.5.0-dev
+          image: thalweg:0.5.0
           ports:
             - {name: kafka, containerPort: 9092}
             - {name: metrics, containerPort: 9405}
