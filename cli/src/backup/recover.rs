@@ -188,8 +188,8 @@ fn show(inspection: &Inspection, out: &mut dyn Write) -> Result<()> {
         0 => Ok(writeln!(out, "Nothing needs a decision, as of the broker's last start.")?),
         _ => Ok(writeln!(
             out,
-            "Nothing was changed. Run this command again with the options that you choose. If the partition has other replicas, keep the directory: \
-             the most complete one then leads. With the journal, they may delete the records that precede it."
+            "Nothing was changed. Run this command again with the options that you choose. If the partition has other replicas, \
+             they keep their records with either choice, and the most complete one leads."
         )?),
     }
 }

@@ -298,6 +298,10 @@ pub async fn keep_journal(
                 let stray = PartitionDirectory { stage: DirectoryStage::Stray(suffix), ..live };
                 changes.rename(directory, log_dir.join(stray.directory_name())).await?;
             }
+            if follows > Offset::ZERO {
+                // Other replicas would take the new start for a deletion, and give up the earlier records too.
+                changes.create_note(log_dir, &Standing::trimmed_below(follows).file_name(dispute.id)).await?;
+            }
             changes.create_log(log_dir, name, dispute.id, follows).await?;
         }
     }

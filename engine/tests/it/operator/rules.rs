@@ -121,6 +121,19 @@ fn keeping_the_journal_keeps_the_records_that_both_sides_share() {
     assert_eq!(batches_below(&machine.world, Path::new(DIRECTORY)).len(), 5);
 }
 
+/// The directory of the broker's only partition was lost, and the operator kept the journal. That replica had the last records, so it led,
+/// and the others deleted all records before its new start.
+#[test]
+fn a_log_that_starts_with_the_journals_records_is_trimmed() {
+    for (segment, trimmed_below) in [([11, 12, 13], Some(Offset::new(2))), ([1, 2, 13], None)] {
+        let mut machine = crashed();
+        put_segment(&machine, &segment);
+        assert_eq!(served(&mut machine), None);
+        keep(&machine, true);
+        assert_eq!(machine.start().unwrap().storage_of(id()).standing(id()).trimmed_below, trimmed_below);
+    }
+}
+
 #[test]
 fn choosing_the_directory_over_the_journal_can_be_reversed() {
     let mut machine = crashed();
