@@ -93,7 +93,7 @@ pub(super) fn adapt_to_kafka_3(
         ),
         (
             export.has_group_records,
-            "would lose committed offsets. Follow \"Remove the records of newer groups\" in docs/migrate.md",
+            "would lose committed offsets. Follow \"Remove the records of newer groups\" in docs/zookeeper.md",
         ),
     ];
     let otherwise = "If all brokers will be Thalweg, set cluster.mode=zookeeper in the new file";

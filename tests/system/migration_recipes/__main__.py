@@ -33,8 +33,7 @@ SCENARIOS = SINGLE | {
 # The sections whose blocks the scenarios run.
 SECTIONS = ("## Move the metadata", "### Back up first", "### In containers", "## Grow from one broker to three",
             "## Shrink to one broker", "## Move to KRaft", "## Before you replace Kafka",
-            "## Replace the brokers of a KRaft cluster", "### Split a combined node",
-            "## Remove the records of newer groups", "## Copy with MirrorMaker 2")
+            "## Replace the brokers of a KRaft cluster", "### Split a combined node", "## Copy with MirrorMaker 2")
 
 
 def main() -> int:

@@ -2,9 +2,9 @@
 
 import re
 
-from system.harness.broker import free_port
+from system.harness.broker import ROOT, free_port
 from system.harness.node import KAFKA_VERSION, ZooKeeper, format_storage, java
-from system.harness.shell import eventually, expect
+from system.harness.shell import documented, eventually, expect
 from system.migration_recipes.machine import CANARY, DAY_MS, DEFAULT_RETENTION, Machine, recipe
 
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"
@@ -86,7 +86,7 @@ def return_to_thalweg(machine: Machine) -> None:
 
 
 def remove_newer_groups(machine: Machine) -> None:
-    compact, roll, find, clean_up = recipe("## Remove the records of newer groups")
+    compact, roll, find, clean_up = documented(ROOT / "docs/zookeeper.md", "### Remove the records of newer groups")
     machine.tool("console-consumer --topic ledger --group modern --from-beginning --max-messages 1 "
                  "--command-property group.protocol=consumer")
     machine.stop()

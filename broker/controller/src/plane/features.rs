@@ -75,7 +75,7 @@ fn describe(finding: &SupportResult) -> String {
                 true => format!(
                     "{cause} {OFFSETS_TOPIC} already has such records, and Kafka loses the committed offsets of each of its \
                      partitions that it leads. Stop these brokers now, and start them with this version. To go back to Kafka, \
-                     first remove the records and then {} in ZooKeeper, as docs/migrate.md describes.",
+                     first remove the records and then {} in ZooKeeper, as docs/zookeeper.md describes.",
                     path::GROUP_RECORDS
                 ),
             }
