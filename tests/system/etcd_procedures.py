@@ -35,7 +35,8 @@ class Operator:
         expect("etcd and the broker accept each other", not refusals, refusals)
 
     def introduce_login(self) -> None:
-        create_users, configure, enable, check = documented(PAGE, "## Introduce a login")
+        create_users = documented(PAGE, "## TLS and login")[1]
+        configure, enable, check = documented(PAGE, "## Introduce a login")
         # Any user counts, and this one has a quota.
         self.broker.shell(f"kafka-configs.sh --bootstrap-server {self.broker.address} --alter --user a "
                           "--add-config producer_byte_rate=1000")

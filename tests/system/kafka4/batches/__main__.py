@@ -3,7 +3,7 @@
     python3 -m system.kafka4.batches WORK_DIR FIRST_SEED COUNT
 
 Both brokers must give the same error code, and store the same records. Whatever Thalweg stores must be readable.
-The differences that docs/kafka.md states are allowed:
+The differences that docs/internals/protocol-notes.md states are allowed:
 
 - Thalweg returns INVALID_RECORD where Kafka has an unhandled exception (UNKNOWN_SERVER_ERROR).
 - A batch that Kafka stores unreadably is repaired, or refused if its records are malformed.

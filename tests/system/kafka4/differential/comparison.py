@@ -32,7 +32,7 @@ Responses = dict[int, list[str]]
 
 @dataclass(frozen=True)
 class Difference:
-    """A difference that docs/kafka.md explains."""
+    """A difference that docs/kafka.md or docs/internals/protocol-notes.md explains."""
 
     situation: Situation
     # Regular expressions for the response about one partition.
