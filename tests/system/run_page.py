@@ -3,6 +3,7 @@
     run-page PAGE [--keep]
 
 Every fenced block is `sh`, which must succeed; `text`, whose lines the block before it must print; or a sample of the log.
+A comment `<!-- run-page: FILE -->` runs that file of the repository at its place, for checks that a reader does not need.
 The only change to the commands: the ports 218x, 909x and 940x are replaced by free ones. PATH has scripts/, `thalweg` and the
 load generator. Environment: THALWEG_SERVER, THALWEG, THALWEG_LOADGEN, TMPDIR.
 """
@@ -25,6 +26,7 @@ from system.harness.broker import ROOT, HarnessError, free_port, program
 from system.harness.node import QUICK_START
 
 FENCE = re.compile(r"^ *```(\w*)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
+INCLUDE = re.compile(r"^<!-- run-page: (\S+) -->$", re.MULTILINE)
 LOG_LINE = re.compile(r"(?:INFO|WARN|ERROR) ")
 PORT = re.compile(r"\b(?:218|909|940)\d\b")
 DEADLINE_S = 400
@@ -39,8 +41,12 @@ class Block:
 
 def blocks_of(page: Path) -> list[Block]:
     ports: defaultdict[str, int] = defaultdict(free_port)
-    text = PORT.sub(lambda port: str(ports[port[0]]), page.read_text(encoding="utf-8"))
-    blocks: list[Block] = []
+
+    def read(path: Path) -> str:
+        return PORT.sub(lambda port: str(ports[port[0]]), path.read_text(encoding="utf-8"))
+
+    text = read(page)
+    blocks = [Block(text.count("\n", 0, found.start()) + 1, read(ROOT / found[1])) for found in INCLUDE.finditer(text)]
     for fence in FENCE.finditer(text):
         line = text.count("\n", 0, fence.start()) + 1
         if fence[1] == "sh":
@@ -51,7 +57,7 @@ def blocks_of(page: Path) -> list[Block]:
             raise HarnessError(f"{page}:{line}: mark this block as sh (commands that run) or text (their output)")
     if not blocks:
         raise HarnessError(f"{page} has no commands")
-    return blocks
+    return sorted(blocks, key=lambda block: block.line)
 
 
 def environment(home: Path) -> dict[str, str]:
