@@ -58,7 +58,7 @@ def offer(connection: wire.Connection, topic: str, batch: bytes) -> Outcome:
 
 def has_length_below_null(batch: bytes) -> bool:
     try:
-        consumer.read(batch)
+        consumer.read(batch, consumer.unpack_as_brokers_do)
     except consumer.Unreadable as error:
         return str(error) == consumer.BELOW_NULL
     return False

@@ -2,6 +2,7 @@
 
 import struct
 import zlib
+from collections.abc import Callable
 from dataclasses import dataclass
 
 import cramjam
@@ -79,7 +80,12 @@ def unpack(codec: int, stream: bytes) -> bytes:
     return body
 
 
-def read(batch: bytes) -> Content:
+def unpack_as_brokers_do(codec: int, stream: bytes) -> bytes:
+    """No broker refuses an LZ4 frame for its content checksum. Without one, the last four bytes are the end mark."""
+    return bytes(lz4.frame.LZ4FrameDecompressor().decompress(stream[:-4])) if codec == LZ4 else unpack(codec, stream)
+
+
+def read(batch: bytes, unpack: Callable[[int, bytes], bytes] = unpack) -> Content:
     """Raises Unreadable unless each record is well-formed, has its own offset, and is covered by the header's timestamp."""
     header = wire.Stored(batch, 0)
     require(wire.crc32c(batch[21:header.size]) == header.crc, "a wrong CRC")
