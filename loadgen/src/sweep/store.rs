@@ -318,9 +318,12 @@ fn differing<'v>(there: &'v Value, wanted: &'v Value) -> Vec<&'v str> {
 /// The parameters of which an `old` point has a value, or none, that no `new` point has.
 fn changed_parameters(old: &[Point], new: &[Point]) -> Vec<String> {
     let names = BTreeSet::from_iter(old.iter().chain(new).flat_map(|point| point.settings.keys()));
-    let is_kept =
-        |name: &String, old: &Point| new.iter().any(|new| new.settings.get(name) == old.settings.get(name));
-    names.into_iter().filter(|name| !old.iter().all(|old| is_kept(name, old))).cloned().collect()
+    let has_changed = |name: &&String| {
+        let [old, new] = [old, new]
+            .map(|points| BTreeSet::from_iter(points.iter().map(|point| point.settings.get(*name))));
+        !old.is_subset(&new)
+    };
+    names.into_iter().filter(has_changed).cloned().collect()
 }
 
 fn read(path: &Path) -> Option<Value> {
