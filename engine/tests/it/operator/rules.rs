@@ -134,6 +134,37 @@ fn a_log_that_starts_with_the_journals_records_is_trimmed() {
     }
 }
 
+/// The replica was moved to an empty disk without its first segment. It led, and the other replicas deleted that segment too.
+#[test]
+fn a_replica_on_a_new_disk_is_trimmed_unless_kafka_has_left_it_so() {
+    let (moved, start) = (Path::new("/new/orders-0"), 2);
+    let mut batch = numbered(3, 100).to_vec();
+    stamp(&mut batch, start, 0);
+    // The log directories, whether they are a cluster member's, and whether Kafka has a recovery point in the new one.
+    for (dirs, in_cluster, is_kafkas, is_trimmed) in [
+        (&["/data", "/new"][..], true, false, true),
+        (&["/new"], true, false, true),
+        (&["/new"], true, true, false),
+        (&["/new"], false, false, false),
+    ] {
+        let mut machine = machine();
+        machine.options.in_cluster = in_cluster;
+        produce(&mut machine, &[1, 2, 3], Stop::Clean);
+        machine.world.remove(SEGMENT).unwrap();
+        machine.world.make_dirs("/new").unwrap();
+        machine.world.rename(DIRECTORY, moved).unwrap();
+        put(&machine.world, &moved.join(format!("{start:020}.log")), &batch);
+        if is_kafkas {
+            put(&machine.world, Path::new("/new/recovery-point-offset-checkpoint"), b"0\n1\norders 0 3\n");
+        }
+        machine.options.dirs = dirs.iter().map(PathBuf::from).collect();
+        let server = Server::start(&machine.world, &machine.options);
+        let log_start = server.log(id()).unwrap().log_start();
+        assert_eq!(log_start, Offset::new(start));
+        assert_eq!(server.storage_of(id()).standing(id()).is_trimmed(log_start), is_trimmed, "{dirs:?}");
+    }
+}
+
 #[test]
 fn choosing_the_directory_over_the_journal_can_be_reversed() {
     let mut machine = crashed();

@@ -49,8 +49,12 @@ impl Opening<'_> {
             Some(stored) => {
                 is_replica(stored) && Offset::new(stored.log_start.max(stored.identity.first_file)) < start
             }
-            // The directory was moved here by hand.
-            None => start > Offset::ZERO && past.checkpoints.partitions.values().any(is_replica),
+            // The directory was moved here by hand, unless Kafka had it here.
+            None => {
+                start > Offset::ZERO
+                    && (past.checkpoints.partitions.values().any(is_replica)
+                        || in_cluster && self.recovery_point().await?.is_none())
+            }
         };
         let is_known = self.plan.stored.is_some() && past.checkpoints.clean;
         // Kafka's retention leaves no trace in Thalweg's checkpoint.
