@@ -319,10 +319,15 @@ impl<'a> Cluster<'a> {
             Err(e @ (ClusterError::Connect { .. } | ClusterError::Io { .. })) => e,
             other => return other,
         };
-        let mut others = self.access.addresses();
-        others.retain(|address| Some(*address) != tried);
-        others.sort_by_key(|address| !self.brokers.contains(address));
-        others.into_iter().find_map(|address| ask(self, address).ok()).ok_or(failure)
+        self.other_brokers(tried).into_iter().find_map(|address| ask(self, address).ok()).ok_or(failure)
+    }
+
+    /// All known addresses but `tried`. The live brokers come first.
+    fn other_brokers(&self, tried: Option<SocketAddr>) -> Vec<SocketAddr> {
+        let others = self.access.addresses().into_iter().filter(|address| Some(*address) != tried);
+        let (mut live, former): (Vec<_>, Vec<_>) = others.partition(|address| self.brokers.contains(address));
+        live.extend(former);
+        live
     }
 
     /// Sends one request and decodes its response. A failed connection is dropped, so the next call reconnects.
@@ -334,30 +339,51 @@ impl<'a> Cluster<'a> {
         decode: impl FnOnce(&mut wire::decode::Decoder<'_>) -> Result<T, WireError>,
     ) -> Result<T, ClusterError> {
         self.correlation += 1;
-        let request = encode(self.correlation);
+        let frame = self.response_to(address, api, &encode(self.correlation))?;
+        let decoded = self.body_of(&frame).and_then(|mut body| decode(&mut body));
+        let out = decoded.map_err(|source| self.disconnect(address, api, source))?;
+        self.has_responded |= api.key != wire::API_VERSIONS.key;
+        Ok(out)
+    }
+
+    /// Keeps the connection only if it has delivered a response.
+    fn response_to(
+        &mut self,
+        address: SocketAddr,
+        api: Api,
+        request: &[u8],
+    ) -> Result<Vec<u8>, ClusterError> {
         let kept = self.connections.remove(&address);
         let (stream, frame) =
-            match kept.and_then(|mut s| self.exchange(address, &mut s, &request).ok().map(|f| (s, f))) {
+            match kept.and_then(|mut s| self.exchange(address, &mut s, request).ok().map(|f| (s, f))) {
                 Some(answered) => answered,
                 // There is no connection yet, or a broker restart closed it. All requests of this client are
                 // safe to retry.
                 None => {
                     let mut stream = self.connect(&[address], &address.to_string())?.1;
-                    let frame = self.exchange(address, &mut stream, &request).map_err(|source| {
+                    let frame = self.exchange(address, &mut stream, request).map_err(|source| {
                         ClusterError::Io { api: api.name, address, source: self.with_protocol_hint(source) }
                     })?;
                     (stream, frame)
                 }
             };
-        let failed = |source| ClusterError::Wire { api: api.name, address, source };
-        let (correlation, mut d) = response::correlation(&frame).map_err(failed)?;
-        if correlation != self.correlation {
-            return Err(failed(WireError::Invalid { field: "correlation id", value: correlation.into() }));
-        }
-        let out = decode(&mut d).map_err(failed)?;
-        self.has_responded |= api.key != wire::API_VERSIONS.key;
         self.connections.insert(address, stream);
-        Ok(out)
+        Ok(frame)
+    }
+
+    /// Fails if `frame` is not the response to the last request.
+    fn body_of<'f>(&self, frame: &'f [u8]) -> Result<wire::decode::Decoder<'f>, WireError> {
+        let (correlation, body) = response::correlation(frame)?;
+        if correlation != self.correlation {
+            return Err(WireError::Invalid { field: "correlation id", value: correlation.into() });
+        }
+        Ok(body)
+    }
+
+    /// Closes the connection that has delivered an invalid response.
+    fn disconnect(&mut self, address: SocketAddr, api: Api, source: WireError) -> ClusterError {
+        self.connections.remove(&address);
+        ClusterError::Wire { api: api.name, address, source }
     }
 
     /// Fails if the broker does not support one of the `needed` API versions.
