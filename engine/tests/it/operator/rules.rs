@@ -148,8 +148,9 @@ fn a_replica_on_a_new_disk_is_trimmed_unless_kafka_has_left_it_so() {
         (&["/new"], false, false, false),
     ] {
         let mut machine = machine();
-        machine.options.in_cluster = in_cluster;
         produce(&mut machine, &[1, 2, 3], Stop::Clean);
+        machine.options.in_cluster = in_cluster;
+        produce(&mut machine, &[], Stop::Clean);
         machine.world.remove(SEGMENT).unwrap();
         machine.world.make_dirs("/new").unwrap();
         machine.world.rename(DIRECTORY, moved).unwrap();
